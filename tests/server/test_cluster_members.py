@@ -132,6 +132,37 @@ class HandoverTests(WiredCase):
         self.done(*answers)
         self.assertEqual([each.error for each in answers if each.error], [])
 
+    def test_a_failed_handover(self) -> None:
+        """If the other member does not take over, the leader appends what has arrived in the meantime."""
+        self.cluster()
+        old = self.leader()
+        target, asked = self.followers()
+        self.crash(target)
+        old.member.log.node.transfer_leader(target.member_id)
+        answer = asked.put(b"k")
+        self.run_for(0.5)
+        self.assertFalse(answer.done)
+        self.done(answer)
+        self.assertEqual((answer.error, answer.revision), (None, 2))
+
+    def test_a_new_member_during_a_handover(self) -> None:
+        """A membership change is carried out, even if the new leader needs a while to commit its first entry."""
+        self.cluster(5)
+        old = self.leader()
+        target, *others = self.followers()
+        disks = [each.slow_disk() for each in others]
+        old.put(b"k")
+        self.run_for(0)
+        old.member.log.node.transfer_leader(target.member_id)
+        changed = others[0].member.requests.proposer.change_members(learner(7))
+        self.run_for(3.5 * DELAY_S)
+        for disk in disks:
+            disk.release()
+        self.until(lambda: changed.called)
+        self.successResultOf(changed)
+        self.assertIs(self.leader(), target)
+        self.assertIn(7, target.member.cluster.membership.members)
+
 
 class LeaderLossTests(WiredCase):
     """Requests during a change of leader."""

@@ -55,7 +55,8 @@ class Follower:
                 index = state.log.last_index if self._restore(message.snapshot) else state.log.committed
                 state.send(Message(MessageType.APPEND_RESPONSE, message.sender, index=index))
             case MessageType.PROPOSE:
-                self.propose(message.entries)
+                if state.leader != NO_MEMBER:
+                    self.propose(message.entries)  # as its own: the sender may lead by now, and would ignore itself
             case MessageType.TRANSFER_LEADER | MessageType.READ_INDEX:
                 if state.leader != NO_MEMBER:
                     message.to, message.term = state.leader, 0

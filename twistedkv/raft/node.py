@@ -20,7 +20,6 @@ from twistedkv.raft.candidate import RESPONSE_TO, TRANSFER, Candidate
 from twistedkv.raft.confchange import ConfChange
 from twistedkv.raft.config import RaftConfig
 from twistedkv.raft.follower import Follower
-from twistedkv.raft.heldproposals import HeldProposals
 from twistedkv.raft.leader import Leader
 from twistedkv.raft.log import RaftLog
 from twistedkv.raft.messages import (
@@ -73,7 +72,6 @@ class RaftNode(RaftState):
         self._election_timeout = 0
         self._taken: Ready | None = None  # the last Ready, until advance()
         self._delayed_snapshot: Message | None = None  # a snapshot message that must wait for advance()
-        self._held = HeldProposals(config)
         self._hard_state = HardState(self.term, self.vote, log.committed)  # as last reported to the driver
         self._soft_state = SoftState(self.leader, self.role)
         self._become_follower(self.term, NO_MEMBER)
@@ -105,11 +103,6 @@ class RaftNode(RaftState):
         return first <= log.last_index and _any_changes(log.slice(first, log.last_index))
 
     @property
-    def _has_leader_for_proposals(self) -> bool:
-        """Whether there is a leader that is not transferring its leadership."""
-        return self.leader != NO_MEMBER and not self.transferee
-
-    @property
     def _is_promotable(self) -> bool:
         return self.config.id in self.configuration.all_voters and self.log.snapshot is None
 
@@ -117,8 +110,6 @@ class RaftNode(RaftState):
 
     def tick(self) -> None:
         """Advance the time by one tick."""
-        if self._held:
-            self._held.tick()
         if self._as_leader is not None:
             if not self._as_leader.tick():
                 self._become_follower(self.term, NO_MEMBER)
@@ -191,10 +182,6 @@ class RaftNode(RaftState):
         else:
             self._as_follower.transfer(target)
 
-    def drop_held(self) -> None:
-        """Drop the proposals of other members that wait for a leader. Call this if the time cannot advance."""
-        self._held.take()
-
     def report_unreachable(self, member: int) -> None:
         """Report that a message to ``member`` was lost."""
         if self._as_leader is not None:
@@ -240,7 +227,6 @@ class RaftNode(RaftState):
             or (self._as_leader is not None and self._as_leader.has_waiting_reads)
             or self._hard_state != (self.term, self.vote, log.committed)
             or self._soft_state != (self.leader, self.role)
-            or (self._held and self._has_leader_for_proposals)
         )
 
     def ready(self) -> Ready:
@@ -255,7 +241,6 @@ class RaftNode(RaftState):
         if self._taken is not None:
             raise InvariantError("ready() was called twice without advance()")
         log = self.log
-        self._pass_on_held()
         if self._as_leader is not None:
             self._as_leader.serve_reads()
             self._as_leader.commit_alone()
@@ -281,7 +266,6 @@ class RaftNode(RaftState):
         heartbeats and reads are not delayed. A read is safe because its index is durable on a quorum, with or without
         this member; as always, serve it when its index is applied.
         """
-        self._pass_on_held()
         if self._as_leader is not None:
             self._as_leader.serve_reads()
         return self.outbox.take_unsynced()
@@ -342,8 +326,6 @@ class RaftNode(RaftState):
             return
         if kind in _VOTES:
             self._on_vote_request(message)
-        elif kind is MessageType.PROPOSE and (self._held or not self._has_leader_for_proposals):
-            self._held.add(message)
         elif self._as_leader is not None:
             with suppress(ProposalDropped):  # the proposer is a peer, which has a timeout
                 self._as_leader.step(message)
@@ -355,11 +337,6 @@ class RaftNode(RaftState):
             self._as_follower.step(message)
         elif self.leader in (sender, NO_MEMBER):
             self.campaign(transfer=True)
-
-    def _pass_on_held(self) -> None:
-        if self._held and self._has_leader_for_proposals:
-            for message in self._held.take():
-                self.step(message)
 
     def _has_lease(self) -> bool:
         return (

@@ -24,6 +24,7 @@ from twistedkv.raft.node import RaftNode
 from twistedkv.server.apply.queue import ApplyQueue
 from twistedkv.server.apply.waiters import ApplyWait, RequestWaiters
 from twistedkv.server.auth.tokens import Tokens
+from twistedkv.server.cluster.forwarded import ForwardedProposals
 from twistedkv.server.cluster.release import META_LATER_MEMBERS, OtherVersions, ReportedRelease
 from twistedkv.server.cluster.v2guard import V2Guard
 from twistedkv.server.ids import RequestIds, owner_records
@@ -240,7 +241,9 @@ def _build_cluster(host: Host, disks: Disks, life: Lifecycle, state: State, log:
         failed=replication.snapshot_failed,
         later=life.later,
     )
-    replication.connect(peers, guard, release, outgoing)
+    hold_s = 2 * host.config.election_timeout_ms / 1000  # the longest wait for an election
+    forwarded = ForwardedProposals(node=node, guard=guard, clock=host.reactor, hold_s=hold_s)
+    replication.connect(peers, forwarded, release, outgoing)
 
     def describe_snapshot(member_id: int) -> Snapshot | None:
         """Describe the snapshot for a follower. The copy that is sent has this state or a later one."""

@@ -2,7 +2,7 @@
 
 Without a leader, requests are kept until there is one or until they time out. If a request was proposed to a former
 leader and is not in the new leader's log, it is probably lost. Its client gets an error as soon as the new leader's
-first entry is applied, without waiting for the timeout. If the former leader is still there, it may have passed the
+first entry is applied, without waiting for the timeout. If the former leader is still connected, it may have passed the
 request on, so the client gets the error one election timeout later.
 
 Source: etcd ``server/etcdserver/v3_server.go`` (processInternalRaftRequestOnce, parseProposeCtxErr) and ``server.go``

@@ -54,6 +54,7 @@ class RaftDriver:
     def __post_init__(self) -> None:
         self._incoming = self.installer.incoming
         self._ownership = self.writer.ownership
+        self._forwarded = self.replication.forwarded
         self._applied_early: Ready | None = None  # the current batch, if its committed entries are being applied
         self._ticker = LoopingCall(self.tick)
         self._ticker.clock = self.clock
@@ -77,10 +78,10 @@ class RaftDriver:
         self.reactions.tick()
         if self._ownership is not None and not self._ownership.is_certain:
             self._ownership.confirm()
-            self.node.drop_held()  # this may take long
             return
         self.node.tick()
-        if self.reads.waiting or self.proposals.has_pending or self.node.has_ready() or self._busy:
+        has_requests = self.reads.waiting or self.proposals.has_pending or self._forwarded.held
+        if has_requests or self.node.has_ready() or self._busy:
             self.life.wake()
 
     # --- the loop ----------------------------------------------------------------------------------
@@ -103,6 +104,8 @@ class RaftDriver:
         while not self._busy and not self.life.stopped:
             if self.reads.waiting:
                 self._continue_reads()
+            if self._forwarded.held:
+                self._forwarded.pass_on()
             if self.proposals.has_pending:
                 # Before ready(), so that one message has both the entries and the commit index.
                 self.proposals.propose_pending()
@@ -157,6 +160,8 @@ class RaftDriver:
     def _send_unsynced(self) -> None:
         if self.reads.waiting:
             self._continue_reads()
+        if self._forwarded.held:
+            self._forwarded.pass_on()
         messages, read_states = self.node.take_unsynced()
         if messages:
             self.replication.send(messages)

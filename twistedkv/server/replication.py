@@ -19,8 +19,8 @@ from twistedkv.protocols.peer.interfaces import Transport
 from twistedkv.raft import confchange
 from twistedkv.raft.messages import Entry, Message, MessageType
 from twistedkv.raft.node import RaftNode
+from twistedkv.server.cluster.forwarded import ForwardedProposals
 from twistedkv.server.cluster.release import ReportedRelease
-from twistedkv.server.cluster.v2guard import V2Guard
 from twistedkv.server.lifecycle import Lifecycle
 from twistedkv.server.snapshot.receiver import IncomingSnapshots, Receiving
 from twistedkv.server.snapshot.sender import SNAPSHOT_RETRY_S, OutgoingSnapshots
@@ -52,10 +52,12 @@ class Replication:
         self._life = life
         self._ownership = ownership
 
-    def connect(self, peers: Transport, guard: V2Guard, release: ReportedRelease, outgoing: OutgoingSnapshots) -> None:
+    def connect(
+        self, peers: Transport, forwarded: ForwardedProposals, release: ReportedRelease, outgoing: OutgoingSnapshots
+    ) -> None:
         """Set the remaining parts, which can only be created after this object. Call this before :meth:`start`."""
+        self.forwarded = forwarded
         self._peers = peers
-        self._guard = guard
         self._release = release
         self._outgoing = outgoing
 
@@ -131,10 +133,11 @@ class Replication:
     def received(self, message: Message) -> None:
         if self._life.stopped or (self._ownership is not None and not self._ownership.is_certain):
             return
-        if message.type is MessageType.PROPOSE and not self._guard.screen(message):
-            return
         try:
-            self._node.step(message)
+            if message.type is MessageType.PROPOSE:
+                self.forwarded.add(message)
+            else:
+                self._node.step(message)
         except Exception:
             self._life.halt(Failure())
         else:

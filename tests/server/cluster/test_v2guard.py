@@ -157,6 +157,30 @@ class V2GuardTests(WiredCase):
                 self.assert_refused(each.put_v2(b"/k"), "which has no v2 API")
         self.assertEqual(self.old_entries(new), [])
 
+    def test_a_handover_to_a_new_member(self) -> None:
+        """A change of v2 keys that arrives during a leadership transfer is not passed on to a leader of etcd 3.7."""
+        self.cluster(3)
+        old, follower = self.leader(), self.followers()[0]
+        new = self.join(Version(3, 7))
+        self.run_for(1.0)
+        old.member.log.node.transfer_leader(NEW)
+        answer = follower.put_v2(b"/k")
+        self.done(answer)
+        self.assertIs(self.leader(), new)
+        self.assertEqual(self.old_entries(new), [])
+        self.assertIsNotNone(answer.error)
+
+    def test_a_leader_that_has_not_published_itself(self) -> None:
+        """v2 keys cannot be changed while a member of etcd 3.7 leads, even if it does not count as started yet."""
+        self.cluster(3)
+        old = self.leader()
+        new = self.join(Version(3, 7))
+        self.run_for(1.0)
+        old.member.log.node.transfer_leader(NEW)
+        self.until(lambda: old.member.leader == NEW)
+        self.assert_refused(old.put_v2(b"/k"), "member 9 runs etcd 3.7, which has no v2 API")
+        self.assertEqual(self.old_entries(new), [])
+
     def test_keys_with_a_ttl(self) -> None:
         """The leader proposes no expiry while a member would crash on it. The keys expire when that is removed."""
         self.clock.advance(NOW_S)

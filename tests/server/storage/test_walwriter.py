@@ -142,17 +142,3 @@ class FollowerTests(DrivingCase):
         self.clock.pump([CONFIRM_S, 0])
         self.hear(MessageType.HEARTBEAT)
         self.assertIn(MessageType.HEARTBEAT_RESPONSE, self.turn())
-
-    def test_old_proposals_are_dropped(self) -> None:
-        """A proposal that waited for a leader is not passed on after the server was away, because its client has got an
-        error long ago."""
-        log = self.member.log.writer.wal
-        assert isinstance(log, ServedLog)
-        for pauses, expected in ((0, True), (1, False)):
-            self.member.log.node.leader = 0
-            self.hear(MessageType.PROPOSE, entries=[Entry(0, 0, b"")])
-            log.is_owned = not pauses
-            self.clock.pump([0.1] * pauses)
-            log.is_owned = True
-            self.hear(MessageType.HEARTBEAT)
-            self.assertEqual(MessageType.PROPOSE in self.turn(), expected)

@@ -67,7 +67,7 @@ class V2Guard:
         """The error for changes of v2 keys; ``None`` if they are allowed now."""
         members = self._applier.membership.members
         for each, version in self._others.known().items():
-            if version >= WITHOUT_KEYS and members[each].name:
+            if version >= WITHOUT_KEYS and (members[each].name or each == self._node.leader):
                 return _refusal(
                     f"member {each:x} runs etcd {version[0]}.{version[1]}, which has no v2 API; "
                     "`twistedkvctl v2 export` copies them to v3 keys"
