@@ -194,10 +194,17 @@ class RestartTests(LifecycleCase):
 
     def test_interrupted_start(self) -> None:
         """Ctrl-C ends a member that is still loading its data."""
-        server = self.server()
-        server.is_warm = False  # loading the server's modules takes the longest
+        key = self.directory / "key"
+        os.mkfifo(key)  # reading it takes for ever
+        server = self.server(f"--auth-token=jwt,sign-method=HS256,priv-key={key}")
+        server.is_warm = False  # the signal handlers of a new process are tested
+
+        def is_read() -> bool:
+            self.addCleanup(os.close, os.open(key, os.O_WRONLY | os.O_NONBLOCK))  # fails without a reader
+            return True
+
         server.spawn()
-        until("the member is starting", lambda: "starting twistedkv" in server.log_tail())
+        until("the member reads its key", is_read)
         os.kill(server.pid, signal.SIGINT)
         self.assertEqual(server.wait_for_end(), -signal.SIGINT)
 
