@@ -142,6 +142,7 @@ class LossTests(ClusterCase):
         writers = [Writer(lambda: [last], b"w%d" % number, pause_s=0.0) for number in range(3)]
         for writer in writers:
             writer.start()
+            self.addCleanup(writer.finish)
         until("they write", lambda: all(len(writer.acknowledged) > 50 for writer in writers))
         for other in cluster.members:
             if other is not last:
@@ -222,9 +223,11 @@ class OperationTests(ClusterCase):
         cluster.start()
         *asked, third = cluster.members
         ids = {each: cluster.id_of(each) for each in cluster.members}
-        writers = [Writer(lambda each=each: [each], b"w/" + each.name.encode(), 0.0) for each in asked]
+        writers = [Writer(lambda each=each: [each], b"w/" + each.name.encode(), 0.0, 20.0) for each in asked]
         for writer in writers:
             writer.start()
+            self.addCleanup(writer.finish)
+        until("both clients write", lambda: all(each.acknowledged for each in writers))
         for target in (*cluster.members, *cluster.members):
             cluster.ctl("move-leader", f"{ids[target]:x}")
         self.assertIs(cluster.leader(), third)

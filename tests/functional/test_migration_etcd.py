@@ -60,6 +60,7 @@ class MigrationTests(ServerCase):
         cluster.ctl("put", "before", "everything")
         writer = Writer(self.serving, b"w")
         writer.start()
+        self.addCleanup(writer.finish)
         ours = self.join()
         self.assertEqual(cluster.ctl("get", "before", "--print-value-only", members=[ours]), "everything\n")
         cluster.ctl("put", "through", "ours", members=[ours])  # forwarded to etcd's leader

@@ -29,9 +29,16 @@ class Writer(threading.Thread):
         members: gives those that may be asked at the moment.
         prefix: of its keys, its own.
         pause_s: between two writes; without one it keeps the whole machine busy.
+        timeout_s: of each attempt.
     """
 
-    def __init__(self, members: Callable[[], Sequence[ServerProcess]], prefix: bytes, pause_s: float = 0.01) -> None:
+    def __init__(
+        self,
+        members: Callable[[], Sequence[ServerProcess]],
+        prefix: bytes,
+        pause_s: float = 0.01,
+        timeout_s: float = ATTEMPT_TIMEOUT_S,
+    ) -> None:
         super().__init__(daemon=True)
         self.acknowledged: dict[bytes, int] = {}  # the revision of each key
         self.longest_pause_s = 0.0  # between two acknowledgements
@@ -40,6 +47,7 @@ class Writer(threading.Thread):
         self._members = members
         self._prefix = prefix
         self._pause_s = pause_s
+        self._timeout_s = timeout_s
         self._over = threading.Event()
         self._clients: dict[ServerProcess, GrpcioClient] = {}
         self._turn = 0
@@ -82,7 +90,7 @@ class Writer(threading.Thread):
         client = self._clients.get(member)
         if client is None:
             client = self._clients[member] = GrpcioClient(member)
-        reply = client.call(pb.PutRequest(key=key, value=b"v:" + key), timeout_s=ATTEMPT_TIMEOUT_S)
+        reply = client.call(pb.PutRequest(key=key, value=b"v:" + key), timeout_s=self._timeout_s)
         if reply.code == 0 and isinstance(reply.message, pb.PutResponse):
             return int(reply.message.header.revision)
         if reply.code not in _FAILED_MEMBER:
