@@ -439,7 +439,7 @@ def _time_left(pair: Pair, now: datetime.datetime) -> datetime.timedelta:
 def _is_from_future(pair: Pair, issuer: _Issuer, now: datetime.datetime) -> bool:
     """Whether the certificate was created while the clock was ahead.
 
-    If the CA is not valid yet either, the clock is behind now, and the certificate will be valid when it is corrected.
+    Not if the CA is not valid yet either. Then the clock is probably behind now, and a new certificate would not help.
     """
     created = x509.load_pem_x509_certificate(pair.certificate.read_bytes())
     return issuer.certificate.not_valid_before_utc <= now < created.not_valid_before_utc

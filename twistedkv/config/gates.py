@@ -41,7 +41,7 @@ GATES: Final[Mapping[str, Gate]] = {
     "InitialCorruptCheck": Gate(ALPHA, flag="experimental-initial-corrupt-check"),
     "LeaseCheckpoint": Gate(ALPHA, flag="experimental-enable-lease-checkpoint"),
     "LeaseCheckpointPersist": Gate(ALPHA, explanation=UNUSED["enable-lease-checkpoint-persist"].help),
-    "PriorityRequest": _no_effect(ALPHA, "requests are applied in the order in which they arrive"),
+    "PriorityRequest": _no_effect(ALPHA, "no kind of request is preferred to others"),
     "SetMemberLocalAddr": _no_effect(ALPHA, "the system chooses the source address of connections to other members"),
     "StopGRPCServiceOnDefrag": Gate(ALPHA, explanation=UNUSED["stop-grpc-service-on-defrag"].help),
     "TxnModeWriteWithSharedBuffer": Gate(BETA, True, explanation=UNUSED["txn-mode-write-with-shared-buffer"].help),

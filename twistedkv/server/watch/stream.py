@@ -18,7 +18,7 @@ from twistedkv.state.watch.events import Event, Response, WatchOptions
 from twistedkv.state.watch.groups import Watch
 from twistedkv.storage.backend import FROM_KEY
 
-_COLLECT_BYTES = 8 << 10  # of events sent together; more would save little, and might not fit into one HTTP/2 frame
+_COLLECT_BYTES = 8 << 10  # of events sent together; more would save little
 _NO_ID = -1  # in responses that belong to no watch
 
 
