@@ -12,12 +12,15 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.simulation import sabotage
+from tests.simulation.network import PERFECT
 from tests.simulation.observed import Parts
 from tests.simulation.test_simulation import SeedsCase
 from tests.simulation.truth import Violation
 from tests.simulation.world import TRACE_LINES, World, run_seed, scratch
 
 _SEEDS = range(10, 10 + int(os.environ.get("TWISTEDKV_SIMULATION_SEEDS", "90")))
+# Any change of the server changes what a seed does. There are enough for faults that only one run in 25 shows.
+_SABOTAGE_SEEDS = range(400)
 
 
 class ManySeedsTests(SeedsCase):
@@ -52,12 +55,11 @@ class DeterminismTests(SynchronousTestCase):
 
 
 class SabotageTests(SynchronousTestCase):
-    """Members that break a guarantee are detected within a few seeds."""
+    """Members that break a guarantee are detected."""
 
-    def caught(self, parts: Parts, seeds: range, **plan: Any) -> str:
-        """Run ``seeds`` until one fails, and return its message. Earlier seeds do not detect the fault, or are not
-        needed."""
-        for seed in seeds:
+    def caught(self, parts: Parts, **plan: Any) -> str:
+        """Run seeds until one fails, and return its message."""
+        for seed in _SABOTAGE_SEEDS:
             try:
                 with scratch() as directory:
                     run_seed(seed, Path(directory), parts, v2_clients=0, **plan)
@@ -65,11 +67,11 @@ class SabotageTests(SynchronousTestCase):
                 return str(violation)
             finally:
                 self.flushLoggedErrors()
-        self.fail(f"not seen by {seeds}")
+        self.fail(f"not seen by {_SABOTAGE_SEEDS}")
 
     def test_an_answer_before_the_sync(self) -> None:
         """A member that responds before its log is on disk loses acknowledged writes in a power failure."""
-        text = self.caught(sabotage.ANSWERS_BEFORE_SYNC, range(5), faults=("kill all",))
+        text = self.caught(sabotage.ANSWERS_BEFORE_SYNC, faults=("kill all",))
         self.assertTrue(text.startswith("seed "), text[:100])
         self.assertTrue(text.splitlines()[-1].startswith("seed "), text[-100:])
         self.assertLessEqual(len(text.splitlines()), TRACE_LINES + 100)
@@ -77,26 +79,27 @@ class SabotageTests(SynchronousTestCase):
     def test_a_forgotten_vote(self) -> None:
         """A member that does not store its vote can vote twice in a term if it restarts in between."""
         plan = {"fault_pause_s": 1.0, "deadly_votes": True, "pre_vote": False, "size": 3, "watchers": 1, "owners": 0}
-        text = self.caught(sabotage.FORGETS_ITS_VOTE, range(40), faults=("rivals",), clients=2, **plan)
+        text = self.caught(sabotage.FORGETS_ITS_VOTE, faults=("rivals",), clients=2, **plan)
         self.assertIn(" votes for ", text.splitlines()[-1])
 
     def test_a_read_that_asks_nobody(self) -> None:
         """A leader that serves reads without confirming its leadership returns outdated values after another one was
         elected."""
         plan = {"fault_pause_s": 1.0, "clients": 6, "client_pause_s": 0.04, "keys": 1, "value_bytes": 0}
-        more = {"size": 3, "watchers": 1, "owners": 0, "reconfigures": False}
-        text = self.caught(sabotage.READS_WITHOUT_ASKING, range(165, 215), faults=("isolate", "pause"), **plan, **more)
+        more = {"size": 3, "watchers": 1, "owners": 0, "reconfigures": False, "compares": False}
+        text = self.caught(sabotage.READS_WITHOUT_ASKING, faults=("isolate", "pause"), **plan, **more)
         self.assertIn("was there before the question", text.splitlines()[-1])
 
     def test_events_that_a_snapshot_brought(self) -> None:
         """A member that has installed a snapshot must send its watchers the events that they missed."""
         plan = {"snapshot_count": 10, "catch_up_entries": 2, "clients": 4, "client_pause_s": 0.1, "watchers": 3}
         faults = ("isolate", "pause", "cut some")
-        self.caught(sabotage.HIDES_WHAT_A_SNAPSHOT_BROUGHT, range(20), faults=faults, **plan)
+        self.caught(sabotage.HIDES_WHAT_A_SNAPSHOT_BROUGHT, faults=faults, **plan)
 
     def test_a_renewal_that_asks_nobody(self) -> None:
         """A leader that renews leases without confirming its leadership promises a TTL that the next leader does not
         know."""
-        plan = {"fault_pause_s": 1.0, "clients": 1, "watchers": 0, "owners": 6, "size": 3, "reconfigures": False}
-        text = self.caught(sabotage.RENEWS_WITHOUT_ASKING, range(55, 80), faults=("isolate", "pause"), **plan)
+        plan = {"fault_pause_s": 1.0, "clients": 1, "watchers": 0, "owners": 40, "size": 3, "reconfigures": False}
+        more = {"quality": PERFECT, "deadly_votes": False}
+        text = self.caught(sabotage.RENEWS_WITHOUT_ASKING, faults=("isolate", "pause"), **plan, **more)
         self.assertIn("before its time", text.splitlines()[-1])
