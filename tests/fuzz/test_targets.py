@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Sequence
 from typing import Final
 
@@ -11,6 +10,7 @@ from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.fuzz.targets import TARGETS, FuzzTarget
+from tests.support.cputime import cpu_seconds
 
 HANG_S: Final = 1.0  # of CPU time, for one input
 
@@ -32,9 +32,7 @@ def _edit(data: bytes, edits: list[Edit]) -> bytes:
 
 def run(target: FuzzTarget, data: bytes) -> None:
     """Run one input, and raise if that takes too long."""
-    began_s = time.process_time()
-    target.run(data)
-    taken_s = time.process_time() - began_s
+    taken_s = cpu_seconds(target.run, data)
     if taken_s > HANG_S:
         raise AssertionError(f"an input of {len(data)} bytes took {taken_s:.1f} s")
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from string import hexdigits
 from urllib.parse import quote_from_bytes
 
@@ -10,6 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.support.cputime import cpu_seconds
 from twistedkv.gocompat.forms import (
     FORM_TYPE,
     MAX_BODY_BYTES,
@@ -146,9 +146,7 @@ class PairsTests(SynchronousTestCase):
         """Parsing two megabytes takes well under a second, because it blocks the member."""
         for unit in (b"%41", b"a%41", b"value", b"%41" * 80 + b"&", b"value=" + b"a" * 240 + b"&"):
             data = b"value=" + unit * ((2 << 20) // len(unit))
-            began_s = time.process_time()
-            FORM.pairs(data)
-            self.assertLess(time.process_time() - began_s, 1.0, unit)
+            self.assertLess(cpu_seconds(FORM.pairs, data), 1.0, unit)
 
 
 class ReadTests(SynchronousTestCase):

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import json
-import time
 import tracemalloc
 from typing import Any
 
 from twisted.internet.testing import StringTransport
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.support.cputime import cpu_seconds
 from tests.support.httpfakes import PEER, Wire, parse, request
 from twistedkv.api.http.site import MAX_DISCARDED_BYTES, AccessRules
 from twistedkv.gocompat.forms import FORM_TYPE, MAX_BODY_BYTES
@@ -390,9 +390,7 @@ class ManyWatchersTests(SynchronousTestCase):
         self.assertEqual(wire.keys.applier.v2.hub.count, self.COUNT)
         self.assertLess(each_bytes, 2048)
         self.assertEqual(len(wire.clock.getDelayedCalls()), 1)
-        began_s = time.process_time()
-        wire.send(put("1"))
-        notified_s = time.process_time() - began_s
+        notified_s = cpu_seconds(wire.send, put("1"))
         self.assertEqual({sink.writes for sink in sinks}, {2})
         self.assertEqual(len({sink.last for sink in sinks}), 1)
         self.assertTrue(sinks[0].last.endswith(b"}\n\r\n0\r\n\r\n"))

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from time import process_time
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.support.cputime import cpu_seconds
 from tests.support.treecase import NOON_NS, copied
 from twistedkv.state.v2.errors import V2Code, V2Error
 from twistedkv.state.v2.events import V2Event
@@ -198,9 +198,7 @@ class LiveTests(WatchCase):
     def test_ten_thousand_watchers(self) -> None:
         """Ten thousand watchers do not slow down other changes, and one change can notify all of them."""
         ears = [self.ear("/1/foo") for _ in range(10_000)]
-        start = process_time()
-        self.set(*["/1/bar"] * 100)
-        self.assertLess(process_time() - start, 0.2)  # looking at each of them would take seconds
+        self.assertLess(cpu_seconds(self.set, *["/1/bar"] * 100), 0.2)  # looking at each of them would take seconds
         self.set("/1/foo")
         self.assertEqual({tuple(ear.told) for ear in ears}, {("set /1/foo 101",)})
         self.assertEqual(self.hub.count, 0)
