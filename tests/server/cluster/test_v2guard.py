@@ -181,6 +181,23 @@ class V2GuardTests(WiredCase):
         self.assert_refused(old.put_v2(b"/k"), "member 9 runs etcd 3.7, which has no v2 API")
         self.assertEqual(self.old_entries(new), [])
 
+    def test_a_leader_that_has_joined_meanwhile(self) -> None:
+        """A member that is behind sends no changes of v2 keys to a leader that it does not know, whoever made them."""
+        self.cluster(4)
+        old, behind = self.leader(), self.followers()[0]
+        self.run_for(1.0)
+        self.crash(behind)
+        new = self.join(Version(3, 7))
+        self.enter(new)
+        old.member.log.node.transfer_leader(NEW)
+        self.until(lambda: old.member.leader == NEW)
+        replication = self.start(behind).cluster.replication
+        entries = [Entry(0, 0, encode_entry(77, KEY.SerializeToString()))]
+        replication.received(Message(MessageType.PROPOSE, behind.member_id, old.member_id, entries=entries))
+        self.assert_refused(behind.put_v2(b"/k"), "does not know the version of the leader")
+        self.assert_equal_states()
+        self.assertEqual(self.old_entries(new), [])
+
     def test_keys_with_a_ttl(self) -> None:
         """The leader proposes no expiry while a member would crash on it. The keys expire when that is removed."""
         self.clock.advance(NOW_S)

@@ -65,13 +65,16 @@ class V2Guard:
 
     def refusal(self) -> RPCError | None:
         """The error for changes of v2 keys; ``None`` if they are allowed now."""
-        members = self._applier.membership.members
-        for each, version in self._others.known().items():
-            if version >= WITHOUT_KEYS and (members[each].name or each == self._node.leader):
+        members, versions, leader = self._applier.membership.members, self._others.known(), self._node.leader
+        for each, version in versions.items():
+            if version >= WITHOUT_KEYS and (members[each].name or each == leader):
                 return _refusal(
                     f"member {each:x} runs etcd {version[0]}.{version[1]}, which has no v2 API; "
                     "`twistedkvctl v2 export` copies them to v3 keys"
                 )
+        if leader and leader != self._node.config.id and leader not in versions:
+            # It may have joined while this member was away, and would write the entry to its log.
+            return _refusal("this member does not know the version of the leader yet; try again")
         if not self._has_quorum():
             # Only a member that has not started yet could commit the entry, and that may be of a later version.
             return _refusal("the members that were added have to start first, or be removed")
