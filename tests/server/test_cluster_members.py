@@ -145,6 +145,37 @@ class HandoverTests(WiredCase):
         self.done(answer)
         self.assertEqual((answer.error, answer.revision), (None, 2))
 
+    def test_two_handovers_in_a_row(self) -> None:
+        """A put that follows the leadership succeeds even if its own member has led in between."""
+        self.cluster()
+        old = self.leader()
+        second, third = self.followers()
+        self.run_for(1.0)
+        transfer(old.member, second.member_id, 1.0)
+        answer = second.put(b"k")
+        self.until(lambda: second.member.is_leader)
+        transfer(second.member, third.member_id, 1.0)
+        self.done(answer)
+        self.assertEqual((answer.error, answer.revision), (None, 2))
+
+    def test_a_put_that_cannot_be_passed_on(self) -> None:
+        """When its client gets the error, the former leader has dropped it, so it cannot replace a later value."""
+        self.cluster(5)
+        old = self.leader()
+        target, asked, *_ = self.followers()
+        self.run_for(1.0)
+        old.member.log.node.transfer_leader(target.member_id)
+        old.member.life.wake()
+        first = asked.put(b"k", b"first")
+        self.run_for(1.5 * DELAY_S)
+        self.wires.cut[frozenset((old.member_id, target.member_id))] = self.clock.seconds()
+        self.done(first)
+        self.assert_error(first, LeaderFailureTimeoutError)
+        self.done(asked.put(b"k", b"second"))
+        self.wires.heal()
+        self.assert_equal_states()
+        self.assertEqual(old.member.state.applier.store.revision, 2)
+
     def test_a_new_member_during_a_handover(self) -> None:
         """A membership change is carried out, even if the new leader needs a while to commit its first entry."""
         self.cluster(5)

@@ -114,6 +114,11 @@ class ProposalsCase(SynchronousTestCase):
         """Receive a heartbeat from a leader."""
         self.node.step(Message(MessageType.HEARTBEAT, ME, sender=leader, term=term))
 
+    def lose_leader(self) -> None:
+        """Receive nothing for an election timeout."""
+        for _ in range(self.node.config.election_ticks):
+            self.node.tick()
+
     def lead(self) -> None:
         """Win an election."""
         self.node.campaign()
@@ -257,6 +262,7 @@ class LeaderTests(ProposalsCase):
         lost = [self.add(), self.add()]
         self.proposals.propose_pending()
         kept = self.add()
+        self.lose_leader()
         self.follow(THIRD, 3)
         self.drive()
         self.proposals.term_began(2)  # of the former leader, late
@@ -271,19 +277,18 @@ class LeaderTests(ProposalsCase):
         self.assertEqual(self.metrics.proposals_failed, 2)
 
     def test_a_former_leader_may_pass_proposals_on(self) -> None:
-        """While the former leader is connected, it may forward requests to the new one. So they fail only an election
-        timeout after its first entry."""
+        """A leader that was active to the end may forward requests to the new one. So they fail only two election
+        timeouts after its first entry."""
         self.follow(OTHER, 2)
         self.drive()
         doubtful = self.add()
         self.proposals.propose_pending()
-        self.peers.active[OTHER] = 0.0
         self.follow(THIRD, 3)
         self.drive()
         later = self.add()
         self.proposals.propose_pending()
         self.proposals.term_began(3)
-        self.clock.advance(ELECTION_S - 0.1)
+        self.clock.advance(2 * ELECTION_S - 0.1)
         self.proposals.expire()
         self.assertFalse(doubtful.done)
         self.clock.advance(0.1)
@@ -552,6 +557,7 @@ class ChangeTests(ProposalsCase):
         self.add(b"k")
         self.proposals.propose_pending()
         self.proposed()
+        self.lose_leader()
         self.follow(THIRD, 3)
         self.drive()
         self.proposals.term_began(3)

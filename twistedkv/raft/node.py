@@ -65,6 +65,7 @@ class RaftNode(RaftState):
     ) -> None:
         super().__init__(config, log, hard_state, conf_state, applied)
         self.role = Role.FOLLOWER
+        self.term_is_planned = False  # it began while another member was known to lead, so probably by a transfer
         self._as_follower = Follower(self)
         self._as_candidate: Candidate | None = None  # only in its roles
         self._as_leader: Leader | None = None  # only in this role
@@ -405,6 +406,8 @@ class RaftNode(RaftState):
 
     def _reset(self, term: int) -> None:
         if term != self.term:
+            follows = self.leader not in (NO_MEMBER, self.config.id)
+            self.term_is_planned = follows and self._election_elapsed < self.config.election_ticks
             self.term = term
             self.vote = NO_MEMBER
         self.leader = NO_MEMBER

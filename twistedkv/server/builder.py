@@ -241,8 +241,8 @@ def _build_cluster(host: Host, disks: Disks, life: Lifecycle, state: State, log:
         failed=replication.snapshot_failed,
         later=life.later,
     )
-    hold_s = 2 * host.config.election_timeout_ms / 1000  # the longest wait for an election
-    forwarded = ForwardedProposals(node=node, guard=guard, clock=host.reactor, hold_s=hold_s)
+    election_s = host.config.election_timeout_ms / 1000
+    forwarded = ForwardedProposals(node=node, guard=guard, clock=host.reactor, election_s=election_s)
     replication.connect(peers, forwarded, release, outgoing)
 
     def describe_snapshot(member_id: int) -> Snapshot | None:

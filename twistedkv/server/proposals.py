@@ -2,8 +2,8 @@
 
 Without a leader, requests are kept until there is one or until they time out. If a request was proposed to a former
 leader and is not in the new leader's log, it is probably lost. Its client gets an error as soon as the new leader's
-first entry is applied, without waiting for the timeout. If the former leader is still connected, it may have passed the
-request on, so the client gets the error one election timeout later.
+first entry is applied, without waiting for the timeout. After a leadership transfer, the error comes later, because the
+former leader may still pass the request on; see :mod:`twistedkv.server.cluster.forwarded`.
 
 Source: etcd ``server/etcdserver/v3_server.go`` (processInternalRaftRequestOnce, parseProposeCtxErr) and ``server.go``
 (configure).
@@ -41,6 +41,7 @@ from twistedkv.raft.log import RaftLog
 from twistedkv.raft.messages import ProposalDropped, Role
 from twistedkv.raft.node import RaftNode
 from twistedkv.server.apply.waiters import DecodedRequest, DeferredWaiter, RequestWaiters, Waiter
+from twistedkv.server.cluster.forwarded import HOLD_TIMEOUTS
 from twistedkv.server.lifecycle import Lifecycle
 from twistedkv.server.metrics.metrics import Metrics
 from twistedkv.server.storage.compaction import PhysicalCompaction, Sweeper
@@ -87,8 +88,7 @@ class Proposals:
         self._pending_bytes = 0  # their total size
         self._leader_only: dict[int, int] = {}  # the ids that are only valid while this member leads, with the term
         self._last_proposed = 0  # the id of the last proposed request
-        self._leader = 0  # the last known one
-        self._before_leader = (0, 0, 0)  # the current leader's term, the last request proposed before it, and to whom
+        self._before_leader = (0, 0)  # the current leader's term, and the last request proposed before it
         self._doubtful: tuple[float, int, Container[int]] | None = None  # see _fail_lost(), and when to call it
         self._leader_since_s = 0.0
         self._changes: deque[ConfChange] = deque()  # membership changes without an answer
@@ -243,10 +243,9 @@ class Proposals:
 
         Called before each proposal, too, because the drive loop may report the leader only after further proposals.
         """
-        term, leader = self.node.term, self.node.leader
-        if leader and self._before_leader[0] != term:
-            self._before_leader = (term, self._last_proposed, self._leader)
-            self._leader = leader
+        term = self.node.term
+        if self.node.leader and self._before_leader[0] != term:
+            self._before_leader = (term, self._last_proposed)
 
     def term_began(self, term: int) -> None:
         """Fail the requests that were lost with earlier leaders.
@@ -254,15 +253,15 @@ class Proposals:
         Called when a leader's first entry is applied. By then, all requests that its log has from earlier terms are
         answered.
         """
-        led, last_before, former = self._before_leader
+        led, last_before = self._before_leader
         if term != led:
             return
         # Changes that are not proposed yet cannot be lost.
         kept = {change.id for change in islice(self._changes, int(self._change_proposed), None)}
-        if self.peers.active_since(former) is None:
-            self._fail_lost(last_before, kept)
+        if self.node.term_is_planned or self._doubtful:
+            self._doubtful = (self.clock.seconds() + HOLD_TIMEOUTS * self.election_s, last_before, kept)
         else:
-            self._doubtful = (self.clock.seconds() + self.election_s, last_before, kept)
+            self._fail_lost(last_before, kept)
 
     def _fail_lost(self, last: int, kept: Container[int]) -> None:
         """Fail the requests up to the id ``last``, except those in ``kept``."""

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections import deque
 from dataclasses import dataclass
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from twisted.internet.interfaces import IReactorTime
 
@@ -16,6 +16,10 @@ from twistedkv.raft.log import payload_bytes
 from twistedkv.raft.messages import EntryType, Message
 from twistedkv.raft.node import RaftNode
 from twistedkv.server.cluster.v2guard import V2Guard
+
+# Election timeouts for which a proposal is held: the longest wait for an election. After a transfer, its proposer waits
+# as long before it reports a timeout, so that a client's next write is not followed by the one that has failed.
+HOLD_TIMEOUTS: Final = 2
 
 
 class _Held(NamedTuple):
@@ -26,16 +30,12 @@ class _Held(NamedTuple):
 
 @dataclass(kw_only=True, eq=False)
 class ForwardedProposals:
-    """Passes forwarded proposals to the Raft node as soon as it can append them or send them on.
-
-    Args:
-        hold_s: how long a proposal may wait. It should be dropped before its client is told of a timeout.
-    """
+    """Passes forwarded proposals to the Raft node as soon as it can append them or send them on."""
 
     node: RaftNode
     guard: V2Guard
     clock: IReactorTime
-    hold_s: float
+    election_s: float
 
     def __post_init__(self) -> None:
         self.held: deque[_Held] = deque()  # in the order of arrival
@@ -48,7 +48,8 @@ class ForwardedProposals:
         if self._has_leader and not self._has_to_wait(proposal):
             self._step(proposal)
         else:
-            self._hold(_Held(proposal, payload_bytes(proposal.entries), self.clock.seconds() + self.hold_s))
+            until_s = self.clock.seconds() + HOLD_TIMEOUTS * self.election_s
+            self._hold(_Held(proposal, payload_bytes(proposal.entries), until_s))
 
     def pass_on(self) -> None:
         """Drop the proposals that are too old, and pass on those that can be taken now. Call it while any are held."""
@@ -69,7 +70,10 @@ class ForwardedProposals:
         return bool(self.node.leader) and not self.node.transferee
 
     def _has_to_wait(self, proposal: Message) -> bool:
-        """Whether it changes the members too early: a leader ignores that until an entry of its term is applied."""
+        """Whether it changes the members too early: a leader ignores that until it has applied all earlier terms.
+
+        It does not wait for other changes. It was checked against the members before them, and is ignored, as in etcd.
+        """
         log = self.node.log
         has_begun = log.term(log.applied) == self.node.term
         return not has_begun and any(entry.type is not EntryType.NORMAL for entry in proposal.entries)
