@@ -13,6 +13,7 @@ from zope.interface import provider
 
 from tests.support.askedpeers import Asked, AskedPeers
 from tests.support.playedparts import PlayedParts
+from tests.support.wires import founder
 from twistedkv.errors import KVError, NoLeaderError, RequestTimeoutError
 from twistedkv.pb.membership_pb2 import DowngradeInfoSetRequest
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
@@ -94,7 +95,7 @@ class VersionedMember(PlayedParts):
         self.is_leader = True
         self.term = 2
         self.peers = AskedPeers()
-        self.membership = Membership({each: MemberInfo(each, (f"http://192.0.2.{each}:2380",)) for each in members})
+        self.membership = Membership({each: founder(each) for each in members})
         self.applier = Applier(Store(KeyIndex(1 << 20)), Lessor(2), Alarms(), self.membership)
         self.release = SimpleNamespace(server="3.5.1")
         self.leader_changes: list[Callable[[], None]] = []
@@ -324,6 +325,19 @@ class ClusterVersionTests(SynchronousTestCase):
         for each in asked:
             self.tell(each, LATEST)
         self.assertEqual(self.member.proposed, [])
+
+    def test_a_new_member_that_waits(self) -> None:
+        """The version rises only when a new member has started, so that it stays if that is removed before."""
+        self.make(ME, B, C)
+        self.member.release.server = LATEST.server
+        self.member.applier.cluster_version = "3.5.0"
+        self.versions.start()
+        for name, expected in (("", "3.5.0"), ("new", "3.7.0")):
+            self.member.membership.members[C] = MemberInfo(C, founder(C).peer_urls, name)
+            self.member.reactor.advance(INTERVAL_S)
+            for each in self.asked():
+                self.tell(each, LATEST)
+            self.assertEqual(self.current, expected)
 
     def test_a_newer_member(self) -> None:
         """A warning is logged once."""

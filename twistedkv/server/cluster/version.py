@@ -5,6 +5,7 @@ falls only at the beginning of a downgrade, while all members still run the newe
 target version refuses to start before. When all members run the target version, the leader ends the downgrade.
 
 The version of a cluster without members of etcd does not rise by itself, so that members of any version can join.
+Nor does it rise while a new member has not started: that may wait for the deletion of v2 keys, and be removed again.
 
 The feature level is for members of twistedkv what the cluster version is for those of etcd; see
 :mod:`twistedkv.state.cluster.levels`. It never falls.
@@ -120,7 +121,8 @@ class ClusterVersion(PeriodicTask):
         self._warn_of_newer(versions)
         current, downgrade = self._applier.cluster_version, self._applier.downgrade
         wanted = decide(current, versions, downgrade)
-        if wanted:
+        have_started = all(each.name for each in member.cluster.membership.members.values())
+        if wanted and (have_started or downgrade.enabled or not current):
             _log.info(
                 "changing the cluster version from {current} to {wanted}", wanted=wanted, current=current or "none"
             )
