@@ -101,7 +101,8 @@ class CheckTests(SynchronousTestCase):
         self.assertEqual(finding.level, Level.OK)
         self.assertIn("v2 export", finding.advice)
         waiting = f"{MEMBER_WAITS}: 9 runs etcd 3.6"
-        text = self.found_one(*(member(number, errors=[waiting]) for number in (1, 2, 3)), has_v2_keys=True)
+        new = MemberFacts("9", 9, True, has_started=False, error="never started")  # which is not the reason
+        text = self.found_one(*(member(number, errors=[waiting]) for number in (1, 2, 3)), new, has_v2_keys=True)
         self.assertEqual(text, "problem: a new member gets no data until the v2 keys are deleted: 9 runs etcd 3.6")
 
     def test_database(self) -> None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import timedelta
 from typing import Final
 
@@ -40,13 +40,19 @@ def replacement_command(name: str, urls: Sequence[str]) -> str:
     return f"member replace {name} {name} --peer-urls={','.join(urls)}"
 
 
+def waits_for_v2(member_id: int, statuses: Iterable[pb.StatusResponse]) -> bool:
+    """Whether others report that this new member is running, but gets no data until the v2 keys are deleted."""
+    return any(error.startswith(f"{MEMBER_WAITS}: {member_id:x} ") for each in statuses for error in each.errors)
+
+
 def _check_members(facts: ClusterFacts) -> Iterator[Finding]:
     voters, up, quorum = count_votes(facts.members)
+    statuses = [status for _, status in _with_status(facts)]
     for each in facts.members:
         if each.is_up and each.status is None:
             advice = "Check the permissions of the user, and the member's log"
             yield Finding(Level.PROBLEM, f"{each.name} does not return its status: {each.error}", advice)
-        elif not each.is_up:
+        elif not each.is_up and not waits_for_v2(each.member_id, statuses):
             advice = _advice_to_start(each, can_change_members=up >= quorum)
             yield Finding(Level.PROBLEM, f"{each.name} does not respond: {each.error}", advice)
     if up < quorum:
@@ -106,8 +112,8 @@ def _check_leader(facts: ClusterFacts) -> Iterator[Finding]:
         if changes >= _MIN_LEADER_CHANGES and changes / hours >= 1:
             text = f"{each.name} has seen {changes:.0f} leader changes in {hours:.0f} h"
             advice = (
-                "Unless members were restarted, check for slow disks or networks, or increase --heartbeat-interval "
-                "and --election-timeout"
+                "Unless members were restarted or the leadership was moved, check for slow disks or networks, or "
+                "increase --heartbeat-interval and --election-timeout"
             )
             yield Finding(Level.WARNING, text, advice)
 

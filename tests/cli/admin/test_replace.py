@@ -26,7 +26,7 @@ from twistedkv.client import methods
 from twistedkv.client.channel import Channel
 from twistedkv.client.endpoints import Endpoint
 from twistedkv.diagnosis.servers import ClusterStatus
-from twistedkv.errors import NotForLearnerError
+from twistedkv.errors import MEMBER_WAITS, Code, NotForLearnerError, RPCError
 from twistedkv.pb.rpc_pb2 import (
     Member,
     MemberAddResponse,
@@ -96,6 +96,7 @@ class FakeChannel:
         self.endpoints = [Endpoint.parse("m1:1")]
         self.members = [Member(ID=1, name="m1", peerURLs=["http://m1:2"], clientURLs=["http://m1:1"])]
         self.status = StatusResponse(leader=1)
+        self.unreachable: set[int] = set()
 
     def only(self, endpoint: Endpoint, patient: bool = True) -> FakeChannel:
         server = copy(self)
@@ -111,7 +112,10 @@ class FakeChannel:
             asked = next(each for each in members if self.endpoints[0].text in "".join(each.clientURLs))
             if asked.isLearner:
                 raise NotForLearnerError  # it does not know the client's token, and cannot issue another
-            return StatusResponse(header=ResponseHeader(member_id=asked.ID), leader=self.status.leader)
+            if asked.ID in self.unreachable:
+                raise RPCError(Code.UNAVAILABLE, "connection refused")
+            header = ResponseHeader(member_id=asked.ID)
+            return StatusResponse(header=header, leader=self.status.leader, errors=self.status.errors)
         if method is methods.MEMBER_ADD:
             members.append(Member(ID=2, peerURLs=request.peerURLs, isLearner=True))
             return MemberAddResponse(member=members[1], members=members)
@@ -126,7 +130,7 @@ class FakeChannel:
 
 class ReplaceTests(SynchronousTestCase):
     def test_new_member_is_still_starting(self) -> None:
-        """The old member is not removed before the new one responds to clients."""
+        """The new member is not promoted before it has started, nor the old one removed before the new one responds."""
         channel = FakeChannel()
         with (
             click.Context(click.Command("replace")),
@@ -136,11 +140,26 @@ class ReplaceTests(SynchronousTestCase):
             replacing = Deferred.fromCoroutine(replace_member(cast(Channel, channel), "m1", "m2", ["http://m2:2"], 60))
             channel.reactor.pump([1.0] * 5)
             self.assertNoResult(replacing)
+            self.assertEqual([each.isLearner for each in channel.members], [False, True])
+            channel.members[1].MergeFrom(Member(name="m2", clientURLs=["http://m2:1"]))
+            channel.unreachable.add(2)
+            channel.reactor.pump([1.0] * 5)
             self.assertEqual([each.isLearner for each in channel.members], [False, False])
-            channel.members[1].clientURLs.append("http://m2:1")
+            channel.unreachable.clear()
             channel.reactor.advance(1)
             self.successResultOf(replacing)
         self.assertEqual([each.ID for each in channel.members], [2])
+
+    def test_new_member_waits_for_v2_keys(self) -> None:
+        """The command says once what the user has to do, and again if it gives up."""
+        channel, said = FakeChannel(), io.StringIO()
+        channel.status.errors.append(f"{MEMBER_WAITS}: 2 runs etcd 3.7")
+        with click.Context(click.Command("replace")), redirect_stderr(said):
+            replacing = Deferred.fromCoroutine(replace_member(cast(Channel, channel), "m1", "m2", ["http://m2:2"], 5))
+            channel.reactor.pump([1.0] * 5)
+        self.assertEqual(said.getvalue().count("m2 is running, but gets no data until the v2 keys are deleted"), 1)
+        error = self.failureResultOf(replacing, CommandError).value
+        self.assertIn("m2 is still a learner: it gets no data until the v2 keys are deleted ('v2 export'", str(error))
 
     def test_authentication_is_enabled(self) -> None:
         """A learner that refuses to return its status is promoted anyway."""

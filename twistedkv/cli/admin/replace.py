@@ -1,8 +1,8 @@
 """``member replace``: replaces a member while the cluster keeps running.
 
-The new member joins as a learner, because it must not vote without data. When it has caught up, it is promoted, and the
-old member is removed. An old member that does not respond is removed first, so the new one may use its URL. If the
-command is interrupted, running it again continues: :class:`ReplacementPlan` determines what is left to do.
+The new member joins as a learner, because it must not vote without data. When it has started and caught up, it is
+promoted, and the old member is removed. An old member that does not respond is removed first, so the new one may use
+its URL. If the command is interrupted, running it again continues: :class:`ReplacementPlan` determines what is left.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from twistedkv.cli.admin.memberviews import MemberResponse, added_lines, show_ch
 from twistedkv.cli.failures import CommandError
 from twistedkv.client import methods
 from twistedkv.client.channel import SERVER_FAILED, Channel
-from twistedkv.diagnosis.checks import replacement_command
+from twistedkv.diagnosis.checks import replacement_command, waits_for_v2
 from twistedkv.diagnosis.probe import probe
 from twistedkv.diagnosis.servers import ClusterStatus, connected_to, get_cluster_status
 from twistedkv.errors import (
@@ -40,6 +40,8 @@ T = TypeVar("T")
 _PAUSE_S: Final = 1.0  # between attempts
 _DISCONNECT_S: Final = 15.0  # for the leader to notice that a machine is down
 _SETTLE_S: Final = 60.0  # after a start or a change, members accept the next change once they are connected for 5 s
+_V2_KEYS: Final = "gets no data until the v2 keys are deleted"
+_V2_COMMANDS: Final = "'v2 export', then 'v2 delete'"
 _PEERS: Final = "etcd_network_active_peers{"
 
 
@@ -178,8 +180,20 @@ async def _promote_when_ready(
     channel: Channel, new: pb.Member, name: str, old: pb.Member | None, timeout_s: float
 ) -> MemberResponse:
     """Promote the new member as soon as it has caught up."""
+    said = False
+
+    async def attempt() -> MemberResponse:
+        nonlocal said
+        cluster = await _get_status(channel)
+        if waits_for_v2(new.ID, (status for _, status in cluster.answers.values())):
+            if not said:
+                said = True
+                click.echo(f"{name} is running, but {_V2_KEYS}. In another terminal, run {_V2_COMMANDS}", err=True)
+            raise RPCError(Code.UNAVAILABLE, f"it {_V2_KEYS} ({_V2_COMMANDS})")
+        return await _promote(channel, cluster, new.ID)
+
     try:
-        response = await _retry(channel, timeout_s, partial(_promote, channel, new.ID))
+        response = await _retry(channel, timeout_s, attempt)
     except KVError as error:
         then = f" and remove {name_of(old)}" if old is not None else ""
         raise CommandError(
@@ -190,10 +204,11 @@ async def _promote_when_ready(
     return response
 
 
-async def _promote(channel: Channel, identity: int) -> MemberResponse:
-    cluster = await _get_status(channel)
+async def _promote(channel: Channel, cluster: ClusterStatus, identity: int) -> MemberResponse:
     if not cluster.leader:
         raise NoLeaderError
+    if any(identity == each.ID and not each.name for each in cluster.members):
+        raise LearnerNotReadyError  # it may have the log already, but the old member must serve clients until it can
     async with connected_to(channel, cluster.answers[cluster.leader][0]) as leader:  # etcd's followers drop the user
         try:
             return await leader.unary(methods.MEMBER_PROMOTE, pb.MemberPromoteRequest(ID=identity))
