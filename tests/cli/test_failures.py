@@ -57,6 +57,10 @@ class HintTests(SynchronousTestCase):
         for each in (text, f"bad member ID arg ({text}), expecting ID in Hex"):
             self.assertIn("`twistedkvctl member list`", hint(each, Settings()))
 
+    def test_downgrade(self) -> None:
+        """The second step of a downgrade is refused until the first has taken effect."""
+        self.assertIn("one minor version below", hint("etcdserver: invalid downgrade target version", Settings()))
+
     def test_late_answers(self) -> None:
         """After a timeout, the hint is to run doctor."""
         for text in ("no reply within 5 s", RequestTimeoutError.text):

@@ -9,6 +9,7 @@ from typing import Final
 from twistedkv.cli.options import FORMATS, Settings
 from twistedkv.errors import (
     AuthFailedError,
+    DowngradeTargetError,
     NoLeaderError,
     NoSpaceError,
     NotServingError,
@@ -85,6 +86,11 @@ def hint(text: str, settings: Settings) -> str:
         return "--endpoints does not use a connection that `login` has saved; add --profile NAME for its certificates"
     if "no server is listening there" in text and settings.given.isdisjoint(("endpoints", "discovery_srv", "profile")):
         return "if the server uses another address, which its log shows, add --endpoints URL"
+    if DowngradeTargetError.text in text:
+        return (
+            "the target must be one minor version below the StorageVersion in `twistedkvctl endpoint status -w "
+            "fields`, which falls a few seconds after a downgrade is enabled"
+        )
     if "strconv.ParseUint" in text:
         return "`twistedkvctl member list` shows the IDs of the members"
     if text == BAD_FORMAT:
