@@ -127,6 +127,8 @@ class LocalClusterTests(LocalClusterCase):
         said.until(r"^m2 ended \(killed by SIGKILL\); restart it:  " + re.escape(again))
         # What is on its way to a leader that was killed is lost, and fails after its time, as with etcd.
         self.assertEqual(at(third, "put", "k", "two", attempts=3), "OK\n")
+        export, ours = said.until(r"^  (export .*)\n  (.*)endpoint status -w table$").groups()
+        self.assertEqual(self.shell(f"{export}; {ours}get k --print-value-only"), "two\n")
         back = self.spawn("/bin/sh", "-c", f"exec {again}")
         # etcdctl tries again until the member is there; a linearizable read shows that it has caught up.
         self.assertEqual(

@@ -233,9 +233,10 @@ class LocalCluster:
         self._print("Three members are running. Each has a directory with its data, log and start script:")
         for member in self.members:
             self._print(f"  {member.name}  {member.endpoint}  pid {self._pid(member)}  {_shell_path(member.directory)}")
-        self._print("Connect to them:")
+        self._print("Connect to all of them, so that it does not matter which one is down:")
         ours, other = (" ".join(_shell_path(Path(word)) for word in words) for words in (twistedkvctl(), any_client()))
-        self._print(f"  {ours} --endpoints={endpoints} endpoint status -w table")
+        self._print(f"  export TWISTEDKVCTL_ENDPOINTS={endpoints}")
+        self._print(f"  {ours} endpoint status -w table")
         self._print(
             f"  {other} --endpoints={endpoints} --cacert={ca} --cert={certificate} --key={key} endpoint status -w table"
         )
