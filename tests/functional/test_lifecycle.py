@@ -15,7 +15,6 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
 from random import Random
-from threading import Event
 from typing import NamedTuple
 
 from click.testing import CliRunner
@@ -447,23 +446,19 @@ class MovedStorageTests(LifecycleCase):
             self.filled(server, 1)  # a new member writes to its database only after a while
             server.start()
             client = GrpcioClient(server)
-            done = Event()
 
-            def write(client: GrpcioClient = client, done: Event = done) -> int:
-                revision = 0
-                while not done.is_set():
-                    revision = self.put(client, b"%d" % (revision % 50), b"")
-                return revision
+            def write(client: GrpcioClient = client) -> None:
+                for number in range(100):
+                    self.put(client, b"%d" % (number % 50), b"")
 
             with ThreadPoolExecutor(1) as pool:
-                writes = pool.submit(write)
-                try:
-                    for _ in range(3):
+                for _ in range(3):
+                    writes, is_done = pool.submit(write), False
+                    while not is_done:
                         checked = CliRunner().invoke(main, ["storage", "check", url])
                         self.assertEqual(checked.exit_code, 0, f"{checked.exception}\n{checked.output}")
-                finally:
-                    done.set()
-                self.assertGreater(writes.result(), 10)
+                        is_done = writes.done()
+                    writes.result()
             client.close()
             server.stop()
 

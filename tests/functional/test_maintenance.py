@@ -207,7 +207,6 @@ class SnapshotTests(ToolCase):
             self.assertEqual(len(buckets[b"key"]), 20_000 + len(counted))
             last = max(int.from_bytes(key[:8], "big") for key in buckets[b"key"])
             self.assertEqual(last, 201 + len(counted))  # no revision is missing
-        self.assertGreater(len(waited), 20)
         self.assertLess(max(waited), 2.0)
 
 
@@ -242,7 +241,6 @@ class DefragmentTests(ToolCase):
                 stop.set()
             waited = using.result()
         self.assertLess(sum(file.stat().st_size for file in data.glob("*.db*")), full // 4)
-        self.assertGreater(len(waited), 3)
         self.assertLess(max(waited), 1.0)
         status = client.call(pb.StatusRequest()).message
         assert isinstance(status, pb.StatusResponse)

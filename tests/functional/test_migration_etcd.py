@@ -103,8 +103,8 @@ class ImportTests(ServerCase):
             cluster.members[index] = successor_of(etcd)
             cluster.members[index].start()
             until("all have the same data", lambda: len(cluster.hashes()) == 1)
+        until("the client has written enough", lambda: len(writer.acknowledged) > 50)
         writer.finish()
-        self.assertGreater(len(writer.acknowledged), 50)
         self.assertEqual(cluster.ctl("member", "list"), before)
         for member in cluster.members:
             self.assertEqual(missing([writer], member, b"w"), [])

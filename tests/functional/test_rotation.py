@@ -76,7 +76,8 @@ class RotationTests(ServerCase):
                 await wait("all have new ones", lambda: all(accepts(member, new.ca, old) for member in members))
                 replace(used.ca, new.ca.read_bytes())
                 await wait("the old are refused", lambda: not any(accepts(member, new.ca, old) for member in members))
-            self.assertGreater(load.done, 10)
+                before = load.done
+                await wait("the client goes on", lambda: load.done > before + 10)
             for member in members:  # now the members connect to each other with the new ones, too
                 await asyncio.to_thread(member.restart)
             await kv.put("k", "")
