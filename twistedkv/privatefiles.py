@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import stat
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -41,14 +42,17 @@ def opener(path: str, flags: int) -> int:
     return os.open(path, flags, 0o600)
 
 
-def replace_file(path: Path, content: bytes, mode: int = 0o600) -> None:
-    """Replace a file atomically and durably."""
+def replace_file(path: Path, content: bytes, mode: int = 0o600, owner: tuple[int, int] | None = None) -> None:
+    """Replace a file atomically and durably. ``owner`` is a user and a group, which are set as far as permitted."""
     temporary = path.with_name(path.name + ".new")
     temporary.unlink(missing_ok=True)  # left by a crash
     with open(temporary, "xb", opener=opener) as file:
         file.write(content)
         file.flush()
         os.fsync(file.fileno())
+    if owner is not None:
+        with suppress(PermissionError):
+            os.chown(temporary, *owner)
     temporary.chmod(mode)
     temporary.replace(path)
     sync_directory(path.parent)

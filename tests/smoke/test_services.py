@@ -26,6 +26,7 @@ CHILDREN = [
     "peer-port",
     "raft",
     "tasks",
+    "certificate-register",
     "audit-log",
     "client-ports",
     "leadership",

@@ -8,7 +8,7 @@ from tempfile import TemporaryDirectory
 from typing import Any
 
 from google.protobuf.message import Message
-from twisted.internet.defer import Deferred, maybeDeferred
+from twisted.internet.defer import Deferred, maybeDeferred, succeed
 from twisted.internet.task import Clock
 
 from tests.support.calls import RecordedCall
@@ -20,6 +20,8 @@ from twistedkv.api.services.builder import OnDenied, all_methods, key_methods, r
 from twistedkv.api.services.rangestream import RangeStreamService
 from twistedkv.api.v2.site import OnAnswered, V2Site, v2_site
 from twistedkv.api.v2.stats import V2Stats
+from twistedkv.app.pki.keeper import Keeper
+from twistedkv.app.pki.service import CertificateService
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.auth_pb2 import Permission
 from twistedkv.pb.etcdserver_pb2 import Request
@@ -132,6 +134,7 @@ class ServingMember:
             call_later=clock.callLater,
         )
         self.reconfiguration = Reconfiguration(member, clock.seconds)
+        self.keeper = Keeper(member, (), set, lambda: succeed(None))
         table = all_methods(
             member,
             access=self.access,
@@ -140,6 +143,7 @@ class ServingMember:
             passwords=self.passwords,
             reconfiguration=self.reconfiguration,
             tokens=self.tokens,
+            certificates=CertificateService(member, self.keeper, self.reconfiguration).methods(),
         )
         self._interceptor = Interceptor(table, member, self.access, clock.callLater, 1.0, _raise)
         self._interceptor.start()

@@ -278,7 +278,7 @@ def _check_clocks(facts: ClusterFacts) -> Iterator[Finding]:
 
 
 def _check_certificates(facts: ClusterFacts) -> Iterator[Finding]:
-    advice = "Renew it; `certs renew DIRECTORY` renews certificates that twistedkv has created"
+    advice = "Renew it. If it is from twistedkv: `certs renew` for a client, `certs adopt DIRECTORY` for all members"
     for name, end in facts.certificates.items():
         left = end - facts.now
         if left <= timedelta():

@@ -1,8 +1,9 @@
 """Identifies callers and checks their permissions, while authentication is enabled.
 
-A client is identified by the token in its metadata. Without one, with ``--client-cert-auth``, the common name of its
-certificate is the user. etcd ignores certificates of clients of the JSON gateway, because its gateway connects to the
-server with a certificate of its own. Ours calls the services directly, so the certificate is always the client's.
+A client is identified by the token in its metadata. Without one, the common name of its certificate is the user, if
+``--client-cert-auth`` is set or the user was invited. etcd ignores certificates of clients of the JSON gateway, because
+its gateway connects to the server with a certificate of its own. Ours calls the services directly, so the certificate
+is always the client's.
 
 Permissions for keys are checked where the keys are read, and for writes when the log entry is applied.
 
@@ -21,6 +22,7 @@ from twisted.internet.interfaces import IDelayedCall
 from twistedkv.errors import InvalidAuthTokenError, KVError, UserEmptyError
 from twistedkv.pb.methods import Access
 from twistedkv.protocols.rpc import Call, Handler, Peer, ServerMethod
+from twistedkv.protocols.tls.issued import names_its_user
 from twistedkv.server.auth.tokens import Tokens
 from twistedkv.server.core.reads import ReadIndexQueue
 from twistedkv.state.apply import Applier
@@ -122,7 +124,8 @@ class AccessControl:
             if caller is None:
                 raise InvalidAuthTokenError
             return self._remember(call.head.credentials, caller)
-        user = call.peer.user or (call.peer.common_name if self.by_certificate else None)
+        peer = call.peer
+        user = peer.user or (peer.common_name if self.by_certificate or names_its_user(peer.certificate) else None)
         return self._remember(call.peer, Caller(user, self._store.revision)) if user else NOBODY
 
     def _remember(self, credentials: str | Peer, caller: Caller) -> Caller:

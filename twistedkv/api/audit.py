@@ -27,7 +27,7 @@ _READING: Final = frozenset(
     for method in (
         *(api.RANGE, api.RANGE_STREAM, api.WATCH, api.LEASE_KEEP_ALIVE, api.LEASE_TIME_TO_LIVE, api.LEASE_LEASES),
         *(api.MEMBER_LIST, api.STATUS, api.HASH, api.HASH_KV, api.LEADER, api.OBSERVE),
-        *(api.AUTH_STATUS, api.USER_GET, api.USER_LIST, api.ROLE_GET, api.ROLE_LIST),
+        *(api.AUTH_STATUS, api.USER_GET, api.USER_LIST, api.ROLE_GET, api.ROLE_LIST, api.LIST_CERTIFICATES),
     )
 )
 _V2_READING: Final = ("GET", "HEAD", "OPTIONS")

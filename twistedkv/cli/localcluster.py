@@ -26,8 +26,9 @@ from typing import Final, NamedTuple
 
 from twistedkv.app.data.directory import LOCK_NAME
 from twistedkv.app.hints import any_client, tkv
-from twistedkv.app.pki.authority import PEER_NAME, Certificates, ensure_certificates
+from twistedkv.app.pki.authority import Certificates, ensure_certificates
 from twistedkv.privatefiles import make_directory, replace_file
+from twistedkv.protocols.tls.issued import PEER_NAME
 
 HOST: Final = "127.0.0.1"
 NAMES: Final = ("m1", "m2", "m3")

@@ -77,7 +77,7 @@ COMMANDS: Final = {
     "migrate": LazyCommand("admin.snapshot:migrate", "Does nothing; kept for scripts written for etcdutl.", _BACKUP),
     "login": LazyCommand("connections.login:login", "Save a connection and make it the default.", _SETUP),
     "profile": LazyCommand("connections.login:profile", "List, select and remove saved connections.", _SETUP),
-    "certs": LazyCommand("admin.certs:certs", "Create, show and renew certificates.", _SETUP),
+    "certs": LazyCommand("admin.certs:certs", "List, renew and revoke certificates, or create them by hand.", _SETUP),
     "cluster": LazyCommand("local:cluster", "Run a three-member test cluster on this machine.", _SETUP),
     "completion": LazyCommand("completion:completion", "Print a shell completion script.", _SETUP),
     "help": LazyCommand("local:show_help", "Show the help of a command.", _SETUP),

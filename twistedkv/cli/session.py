@@ -17,6 +17,7 @@ from twistedkv.cli.command import settings
 from twistedkv.cli.connections.target import Target, lacks_certificates, own_certificates_now
 from twistedkv.cli.failures import SignalError
 from twistedkv.cli.options import Settings
+from twistedkv.client.transport.renewal import is_check_due
 from twistedkv.client.transport.retry import has_done_nothing
 from twistedkv.errors import Code, KVError
 from twistedkv.pb.methods import Method, Q, R
@@ -55,7 +56,7 @@ def ask_first_server(method: Method[Q, R], request: Q) -> R | None:
     if chosen.debug or chosen.discovery_srv:
         return None
     target = Target.of(chosen)
-    if target.user:  # a user needs a token
+    if target.user or is_check_due(target.tls):  # a user needs a token, and a channel renews the certificate
         return None
     try:
         return _ask_directly(target, method, request, chosen.command_timeout)

@@ -15,13 +15,14 @@ from typing import Any, Final, NoReturn
 from twisted.logger import Logger
 
 from twistedkv.config import types
-from twistedkv.config.addresses import reachable
+from twistedkv.config.addresses import is_wildcard, reachable
 from twistedkv.config.files import read_file
 from twistedkv.config.gates import gate_states, open_gates
+from twistedkv.config.invitations import Joined, address_towards, urls_at
 from twistedkv.config.options import EXTENSIVE, OPTION_OF_FIELD, OPTIONS, CompactionMode, Config
 from twistedkv.config.sources import DEFAULT_PREFIX, ConfigError, Options, Setting, gather, one_line
 from twistedkv.config.unused import UNUSED
-from twistedkv.config.urls import InitialCluster, Url
+from twistedkv.config.urls import InitialCluster, Url, parse_url
 
 DEFAULT_QUOTA_BYTES = 2 << 30  # etcd server/storage/quota.go: DefaultQuotaBytes
 _MIN_PROGRESS_INTERVAL_S = 0.1  # etcd server/etcdserver/api/v3rpc/watch.go
@@ -42,6 +43,10 @@ _ZERO_IS_DEFAULT: Final = (
 # If one of these is set, the default URLs use TLS, whatever the advertised URLs are.
 _CLIENT_TLS: Final = ("cert_file", "key_file", "trusted_ca_file", "client_cert_auth", "auto_tls")
 _PEER_TLS: Final = tuple(f"peer_{name}" for name in _CLIENT_TLS)
+_NOT_WITH_JOIN: Final = (
+    *("initial-cluster", "discovery-srv", "discovery-token", "force-new-cluster", "import-etcd", "standby"),
+    *("cert-file", "trusted-ca-file", "auto-tls", "peer-cert-file", "peer-trusted-ca-file", "peer-auto-tls"),
+)
 
 _log = Logger()
 
@@ -63,7 +68,7 @@ def load_config(flags: Mapping[str, str], environment: Mapping[str, str]) -> Con
     rotates = "enable-log-rotation" in settings and _parse(types.BOOL, settings["enable-log-rotation"])
     if not rotates and (rotation := settings.pop("log-rotation-config-json", None)):  # etcd does not parse it then
         _log.warn("{source} has no effect without --enable-log-rotation", source=rotation.source)
-    config = _resolve(settings)
+    config = _resolve(_with_address(_with_invitation(settings)))
     # Earlier images named their volume by a flag, which overrode the variables and the file.
     volume = environment.get(f"{DEFAULT_PREFIX}DATA_DIR")
     if volume and "data-dir" not in flags and _has_data(volume) and not _has_data(config.data_dir):
@@ -80,6 +85,48 @@ def _without_empty(settings: Mapping[str, Setting]) -> dict[str, Setting]:
     return {flag: setting for flag, setting in settings.items() if setting.text or KNOWN[flag].takes_empty}
 
 
+def _with_invitation(given: Mapping[str, Setting]) -> Mapping[str, Setting]:
+    """Add the defaults that follow from ``--join``."""
+    if "join" not in given:
+        return given
+    invitation, source = _parse(types.INVITATION, given["join"]).invitation, given["join"].source
+    if not invitation.is_member:
+        raise ConfigError(f"{source} has the invitation of a user: pass it to `tkv login`, or run `tkv member invite`")
+    for flag in _NOT_WITH_JOIN:
+        if flag in given and _parse(KNOWN[flag].kind, given[flag]):
+            raise ConfigError(f"{source} and {given[flag].source} cannot be used together")
+    given = {"name": Setting(invitation.name, source), **given, "initial-cluster-state": Setting("existing", source)}
+    try:
+        joined = Joined.read(Path(given["data-dir"].text if "data-dir" in given else f"{given['name'].text}.twistedkv"))
+    except ValueError as error:
+        raise ConfigError(str(error)) from error
+    if joined:
+        defaults = {"address": joined.address, "max-learners": str(joined.max_learners)}
+    else:
+        defaults = {"address": "" if "address" in given else address_towards(list(invitation.endpoints))}
+    if not defaults["address"] and "address" not in given:
+        raise ConfigError(f"this machine has no route to the cluster at {', '.join(invitation.endpoints)}")
+    return {**{flag: Setting(text, source) for flag, text in defaults.items()}, **given}
+
+
+def _with_address(given: Mapping[str, Setting]) -> Mapping[str, Setting]:
+    """Add the defaults that follow from ``--address``."""
+    if "address" not in given:
+        return given
+    defaults = urls_at(_parse(types.ADDRESS, given["address"]))
+    for listened, advertised in (
+        ("listen-client-urls", "advertise-client-urls"),
+        ("listen-peer-urls", "initial-advertise-peer-urls"),
+    ):
+        if listened in given:  # it may have another port
+            urls = [url for url in _parse(KNOWN[listened].kind, given[listened]) if not url.is_socket]
+            host = parse_url(defaults[advertised]).host
+            defaults[advertised] = ",".join(
+                str(url._replace(host=host) if is_wildcard(url.host) else url) for url in urls
+            )
+    return {**{flag: Setting(text, given["address"].source) for flag, text in defaults.items()}, **given}
+
+
 def _explain_unused(settings: Mapping[str, Setting]) -> None:
     """Warn about each option of etcd that is set but has no effect, and give the reason."""
     for flag in settings.keys() & UNUSED.keys():
@@ -93,6 +140,8 @@ def _parse(kind: types.ValueType[Any], setting: Setting) -> Any:
     try:
         return kind.parse(setting.text)
     except ValueError as error:
+        if kind.is_secret:
+            raise ConfigError(f"{setting.source} cannot be used: {error}") from None
         reason = f" ({error})" if str(error) else ""
         raise ConfigError(
             one_line(f"{setting.source} is {setting.text!r}{reason}: expected {kind.expected}")

@@ -20,6 +20,7 @@ from twisted.logger import LogLevel
 
 from twistedkv.config import types
 from twistedkv.config.gates import FEATURE_GATES
+from twistedkv.config.invitations import Token
 from twistedkv.config.sources import Option
 from twistedkv.config.urls import InitialCluster, Url
 
@@ -192,6 +193,18 @@ class Config:
     )
     feature_gates: Mapping[str, bool] = _member(  # whether each gate is on
         FEATURE_GATES, "Comma-separated feature gates of etcd. Some set an option, the others have no effect."
+    )
+    address: str = _clustering(
+        types.ADDRESS,
+        "IP address or host name at which other machines reach this member. It changes the defaults of the four "
+        "options for client and peer URLs, to the ports 2379 and 2380 at this address, and 2379 on loopback.",
+        default_note="with --join, the address from which this machine reaches the cluster",
+    )
+    join: Token | None = _clustering(
+        types.INVITATION,
+        "Token from `tkv member invite`, or a file with it. At the first start, the member gets its certificates and "
+        "joins the cluster; it votes when it has caught up. The token also sets the default of --name. Use the same "
+        "option for later starts.",
     )
     advertise_client_urls: tuple[Url, ...] = _clustering(
         types.CLIENT_URLS,

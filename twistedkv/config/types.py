@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Generic, NamedTuple, TypeVar
 
+from twistedkv.config.invitations import Token, parse_address
 from twistedkv.config.urls import (
     is_host_name,
     parse_client_url,
@@ -61,6 +62,7 @@ class ValueType(Generic[T]):
     metavar: str  # the placeholder in --help
     expected: str  # completes the sentence "expected ..."
     parse: Callable[[str], T]  # raises ValueError with the reason, which may be empty
+    is_secret: bool = False  # error messages do not repeat the value
 
 
 class Rotation(NamedTuple):
@@ -200,6 +202,8 @@ DOMAIN = ValueType("DOMAIN", "a domain such as example.com", parse_domain)
 SRV_NAME = ValueType("NAME", "letters, digits and dashes", matching(r"[A-Za-z0-9_-]{0,32}"))
 ROTATION = ValueType("JSON", 'settings such as {"maxsize": 100, "maxbackups": 3}', parse_rotation)
 PATH = ValueType("PATH", "a path", str)
+ADDRESS = ValueType("HOST", "an IP address or a host name, such as 10.0.0.1", parse_address)
+INVITATION = ValueType("TOKEN|PATH", "a token", lambda text: Token.read(text) if text else None, is_secret=True)
 PATHS = ValueType("PATH,...", "comma-separated paths", parse_names)
 ENDPOINTS = ValueType("URLS", "comma-separated URLs such as https://10.0.0.1:2379", parse_names)
 TOKEN = ValueType("TOKEN", "a token without spaces and slashes", matching(r"[^\s/]*"))

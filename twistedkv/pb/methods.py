@@ -14,6 +14,7 @@ from typing import Generic, TypeVar
 from google.protobuf.message import DecodeError, Message
 
 from twistedkv.errors import Code, RPCError
+from twistedkv.pb import certificates_pb2 as pki
 from twistedkv.pb import history_pb2 as history
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb import v3election_pb2 as election
@@ -197,3 +198,12 @@ OBSERVE = _once("Election/Observe", election.LeaderRequest, election.LeaderRespo
 RESIGN = _once("Election/Resign", election.ResignRequest, election.ResignResponse, KEYS, "election/resign")
 
 TIMES = _retried("History/Times", history.TimesRequest, history.TimesResponse, IDENTITY, "history/times")  # only ours
+
+# Only ours. The service also checks the caller's certificate.
+INVITE = _once("Certificates/Invite", pki.InviteRequest, pki.InviteResponse, ADMIN)
+REDEEM = _retried("Certificates/Redeem", pki.RedeemRequest, pki.RedeemResponse, OPEN)
+RENEW = _retried("Certificates/Renew", pki.RenewRequest, pki.RenewResponse, OPEN)
+LIST_CERTIFICATES = _retried("Certificates/List", pki.ListRequest, pki.RegisterResponse, ADMIN)
+REVOKE = _once("Certificates/Revoke", pki.RevokeRequest, pki.RegisterResponse, ADMIN)
+ROTATE = _once("Certificates/Rotate", pki.RotateRequest, pki.RegisterResponse, ADMIN)
+ADOPT = _retried("Certificates/Adopt", pki.AdoptRequest, pki.RegisterResponse, ADMIN)

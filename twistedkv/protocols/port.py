@@ -193,7 +193,8 @@ class AcceptedConnection(Protocol):
         address = self.transport.getPeer()
         host, port = (address.host, address.port) if isinstance(address, IPv4Address | IPv6Address) else ("", 0)
         transport = self.transport
-        return Peer(host, port, transport.common_name, transport.secure, lacks_certificate=transport.lacks_certificate)
+        name, certificate = transport.common_name, transport.certificate
+        return Peer(host, port, name, transport.secure, "", transport.lacks_certificate, certificate)
 
     def _timed_out(self) -> None:
         self._timeout = None
@@ -354,7 +355,7 @@ class HTTPPort:
 
     def _factory(self, context: ServerContext | None, plaintext: bool) -> ProtocolFactory:
         """Read the certificates, watch the revocation list if there is one, and prepare for connections."""
-        if context is not None and context.current() and context.config.crl_file:
+        if context is not None and context.current() and (context.config.crl_file or context.config.revoked_file):
             self._revocations.append(watch_revocations(context, lambda: (*self._open, *self._outgoing), self.reactor))
         return ProtocolFactory(partial(self._accept, context, plaintext))
 
@@ -390,6 +391,10 @@ class HTTPPort:
         first = TLSDetector(self.reactor, choose, self._closed, SILENCE_TIMEOUT_S)
         self._open[first] = AcceptedConnection(self)
         return first
+
+    def certificates(self) -> set[bytes]:
+        """The certificates of the clients that are connected now, in DER."""
+        return {each.certificate for each in self._open if isinstance(each, TLSTransport) and each.certificate}
 
     @property
     def stopping(self) -> bool:

@@ -41,6 +41,7 @@ class Peer(NamedTuple):
     secure: bool
     user: str = ""  # whom all calls count as; only for connections inside this process
     lacks_certificate: bool = False  # clients of this port need one, so this one may only sign in to the console
+    certificate: bytes = b""  # the verified client certificate, in DER
 
 
 @dataclass(eq=False, slots=True, weakref_slot=True)

@@ -24,6 +24,7 @@ from twistedkv.state.auth.checks import PermissionChecker, auth_field
 from twistedkv.state.auth.store import AuthStore
 from twistedkv.state.cluster.downgrade import Downgrade
 from twistedkv.state.cluster.levels import (
+    CERTIFICATE_REGISTER,
     FIRST_LEVEL,
     RANGES_CHECKED_BY_ALL,
     NewerClusterError,
@@ -32,6 +33,7 @@ from twistedkv.state.cluster.levels import (
     series_in,
 )
 from twistedkv.state.cluster.members import Membership
+from twistedkv.state.cluster.register import Register
 from twistedkv.state.lease import Lessor, encode_record, record_key
 from twistedkv.state.oldreads import are_checked_by_all, without_ranges
 from twistedkv.state.operations import Transaction, txn_cost
@@ -104,6 +106,7 @@ class Loaded(NamedTuple):
     v2: V2Store
     auth: AuthStore
     feature_level: int
+    register: Register
     meta: dict[bytes, bytes]  # all records of Bucket.META
     last_second: int  # Unix time of the last change of the store; 0 if unknown
 
@@ -137,6 +140,7 @@ class Applier:
         v2: the tree of the v2 API; a new, empty one by default.
         auth: users and roles; none by default.
         feature_level: see :mod:`twistedkv.state.cluster.levels`.
+        register: of the certificates; an empty one by default.
     """
 
     def __init__(
@@ -150,6 +154,7 @@ class Applier:
         v2: V2Store | None = None,
         auth: AuthStore | None = None,
         feature_level: int = FIRST_LEVEL,
+        register: Register | None = None,
     ) -> None:
         self.store = store
         self.lessor = lessor
@@ -160,6 +165,7 @@ class Applier:
         self.v2 = v2 or V2Store(V2Hub())
         self.auth = auth or AuthStore(store.record)
         self.feature_level = feature_level
+        self.register = register or Register()
         self.series = ""  # until an entry sets it
         self.checks = PermissionChecker(self.auth, lessor)
         self.on_downgrade: list[Callable[[], None]] = []  # called after a downgrade has started or ended
@@ -250,6 +256,8 @@ class Applier:
         elif request.HasField("range"):
             self._raise_level(level_in(request.range))
             self._set_series(series_in(request.range))
+            if self.feature_level >= CERTIFICATE_REGISTER:
+                self.register.apply(request.range, self.store.record)
         else:  # skipping it could make this member differ from the others permanently
             raise NewerClusterError("its log has an unknown kind of entry")
         return ApplyResult(self.store.revision, b"" if response is None else response.SerializeToString())
@@ -277,6 +285,7 @@ class Applier:
             self.store.record(Bucket.MEMBERS, key, None)
             self.store.record(Bucket.MEMBERS_REMOVED, key, b"removed")
             remove_member(self.v2, change.node_id)
+            self.register.remove_member(change.node_id, self.membership.members, self.store.record)
             return
         self.store.record(Bucket.MEMBERS, key, member.to_json())
         if is_new:
@@ -299,6 +308,7 @@ class Applier:
         self.v2.restore(state.v2)
         self.v2.hub.restored(state.v2.hub.history)
         self.auth.restore(state.auth)
+        self.register.restore(state.register)
         before, self.feature_level = self.feature_level, state.feature_level
         self._raise_level(before)  # a snapshot from a member of etcd lacks the level
         self._set_series(state.series or self.series)  # such a snapshot lacks the series, too

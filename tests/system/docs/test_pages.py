@@ -32,12 +32,9 @@ class PageTests(DocumentationCase):
     """The pages whose commands need nothing but a terminal."""
 
     def test_certificates(self) -> None:
-        """A cluster with a common CA, users with certificates, and a member with a CA made by openssl."""
-        renewal, _, replacement = PAGES["certificates.md"].partition("## Replacing a CA")
-        self.run_page(renewal)
-        renewed, used = (self.directory / each / "server.crt" for each in ("a", "data-a/pki"))
-        self.assertEqual(used.read_bytes(), renewed.read_bytes())
-        self.run_page(replacement)
+        """A member replaces its CA, and one with certificates made by hand takes them over."""
+        self.run_page(PAGES["certificates.md"])
+        self.assertTrue((self.directory / "data-d/pki/ca.key").exists())
 
     def test_pages_with_a_member(self) -> None:
         """The pages whose reader has a member with a key already. They share one member, which saves its starts."""

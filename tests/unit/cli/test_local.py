@@ -72,12 +72,12 @@ class CertsTests(_Case):
                 self.assertEqual(result.exit_code, 2, typed)
                 self.assertIn(f"Did you mean '{meant}'?", result.output)
             for line in (
-                "revoke",
+                "rotate",
                 "revok",
                 "List",
                 "help",
                 "ren",
-                "revoke a",
+                "crl a",
                 "sign --user a",
                 "--ca ca creat",
                 "init",

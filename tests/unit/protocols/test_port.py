@@ -155,7 +155,9 @@ class TLSPortTests(PortCase):
     def test_client_is_known_by_its_certificate(self) -> None:
         """With TLS, gRPC knows the common name of the client's certificate."""
         self.tls_say(self.tls_connect("h2"), PREFACE)
-        self.assertEqual(self.grpc[0].peer, Peer("192.0.2.7", 4711, "twistedkv-client", True))
+        peer = self.grpc[0].peer
+        self.assertEqual(peer._replace(certificate=b""), Peer("192.0.2.7", 4711, "twistedkv-client", True))
+        self.assertIn(b"twistedkv-client", peer.certificate)
         self.assertEqual(self.client.received, b"<settings>" + PREFACE)
 
     def test_alpn_is_binding(self) -> None:

@@ -17,7 +17,7 @@ from twistedkv.raft.messages import MessageType
 from twistedkv.server.bootstrap.founding import BootstrapError, RunningCluster, Versions, check_replica
 from twistedkv.server.membership.reconfiguration import NOT_LEARNER_TEXT, PROMOTE_PATH, Reconfiguration, promoted_by
 from twistedkv.server.tasks.background import BackgroundTasks, peer_site
-from twistedkv.state.cluster.levels import OWN_LEVEL
+from twistedkv.state.cluster.levels import AUTOMATIC_LEVEL
 from twistedkv.state.cluster.members import MemberInfo, promotion
 
 REPLICA = 9
@@ -143,7 +143,7 @@ class ReplicaTests(WiredCase):
         tasks = BackgroundTasks(leader.member)
         tasks.startService()
         applier = leader.member.state.applier
-        self.until(lambda: (applier.feature_level, applier.cluster_version) == (OWN_LEVEL, "3.5.0"))
+        self.until(lambda: (applier.feature_level, applier.cluster_version) == (AUTOMATIC_LEVEL, "3.5.0"))
         tasks.stopService()
 
     def test_quota_raises_no_alarm(self) -> None:

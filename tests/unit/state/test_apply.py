@@ -54,6 +54,7 @@ from twistedkv.state.auth.store import AuthStore
 from twistedkv.state.cluster.downgrade import Downgrade
 from twistedkv.state.cluster.levels import NewerClusterError, level_entry
 from twistedkv.state.cluster.members import MemberInfo, Membership, bootstrap_changes
+from twistedkv.state.cluster.register import Register
 from twistedkv.state.lease import Lessor
 from twistedkv.state.operations import Transaction
 from twistedkv.state.responses import ApplyResult
@@ -274,7 +275,7 @@ class LoadedTests(SynchronousTestCase):
         tree.set("/1/k", False, "v")
         auth = AuthStore(store.record, {b"authEnabled": b"\1"})
         cluster = Membership({10: MEMBER}), "3.7.0", Downgrade("3.6.0", True)
-        return Loaded(store, Lessor(), alarms, *cluster, tree, auth, feature_level, meta, 0)
+        return Loaded(store, Lessor(), alarms, *cluster, tree, auth, feature_level, Register(), meta, 0)
 
     def test_marks(self) -> None:
         """The marks have defaults, because a new database has none."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import partial
 
 from twistedkv.api.access import AccessControl, Identify
@@ -84,8 +84,9 @@ def all_methods(
     passwords: Passwords,
     reconfiguration: Reconfiguration,
     tokens: Tokens,
+    certificates: Iterable[ServerMethod],
 ) -> MethodTable:
-    """All methods that a member serves."""
+    """All methods that a member serves. Those for ``certificates`` work on its files, so the caller creates them."""
     applier, database, requests = member.state.applier, member.state.database, member.requests
     headers, readable = response_headers(member), requests.reads.until_readable
     cluster = ClusterService(
@@ -116,6 +117,7 @@ def all_methods(
         *_maintenance(member, headers).methods(),
         *auth.methods(),
         *history.methods(),
+        *certificates,
         *health_methods(),
     ]
     reflection = ReflectionService(method.path.split("/")[1] for method in methods)

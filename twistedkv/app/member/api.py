@@ -20,7 +20,9 @@ from twistedkv.api.services.builder import all_methods
 from twistedkv.api.v2.site import v2_site
 from twistedkv.api.v2.stats import V2Stats
 from twistedkv.app.member.ports import ClientPorts, log_failure
+from twistedkv.app.pki.keeper import Keeper
 from twistedkv.app.pki.options import tls_for_other_members
+from twistedkv.app.pki.service import CertificateService
 from twistedkv.protocols.rpc import CallObserver
 from twistedkv.reactor import Reactor
 from twistedkv.server.auth.passwords import Passwords, patient_threads
@@ -52,6 +54,7 @@ class ClientPortsService(Service):
         statistics: V2Stats,
         tokens: Tokens,
         audit: Audit | None,
+        keeper: Keeper,
     ) -> None:
         config = member.config
         self.ports = ports
@@ -77,6 +80,7 @@ class ClientPortsService(Service):
             passwords=self._passwords,
             reconfiguration=reconfiguration,
             tokens=tokens,
+            certificates=CertificateService(member, keeper, reconfiguration).methods(),
         )
         election_s = config.election_timeout_ms / 1000
         self._interceptor = Interceptor(self._table, member, self._access, reactor.callLater, election_s, log_failure)

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import replace
+from functools import partial
 from random import Random
 from time import monotonic
 from time import time as wall_time  # noqa: TID251 - all parts of a member get the wall clock from here
@@ -24,9 +25,12 @@ from twistedkv.app.data.opening import StorageService
 from twistedkv.app.data.urls import record_storage
 from twistedkv.app.member.api import ClientPortsService
 from twistedkv.app.member.auditfile import AuditLogService
+from twistedkv.app.member.certificates import share_authority
 from twistedkv.app.member.ports import ClientPorts
 from twistedkv.app.member.raft import LeadershipService, PeerPortService, RaftService
 from twistedkv.app.pki.expiry import CertificateDates
+from twistedkv.app.pki.joining import become_voter
+from twistedkv.app.pki.keeper import Keeper
 from twistedkv.app.pki.options import tls_for_clients, tls_for_peers
 from twistedkv.app.tree import OrderedMultiService
 from twistedkv.config.options import EXTENSIVE, Config
@@ -90,6 +94,7 @@ async def start_member(
         tree.add("standby", standby := StandbyService(config, reactor, ports, metrics, on_waiting))
         await tree.start_children()
         preloader = standby.preloader
+        await share_authority(config, reactor)  # the other process may have replaced the CA
 
     # Check the key files before a cluster is founded, because the next start would ignore the options for the cluster.
     tokens = open_tokens(config.auth_token, config.auth_token_ttl_s, monotonic, wall_time)
@@ -143,7 +148,10 @@ async def start_member(
 
     # Join the cluster, and catch up with its log.
     tree.add("certificate-expiry", dates := CertificateDates(_certificate_files(config), reactor, wall_time, contexts))
-    tree.add("peer-port", PeerPortService(config, peers, peer_site(member, reconfiguration).answer, storage.remotes))
+    keeper = Keeper(member, contexts, ports.certificates, partial(share_authority, config, reactor))
+    site = peer_site(member, reconfiguration)
+    keeper.serve(site)
+    tree.add("peer-port", PeerPortService(config, peers, site.answer, storage.remotes))
     if config.log_in_storage:
         last_index = LastIndex(config.data_dir, lambda: applier.applied_index, storage.worker, reactor)
         last_index.warn_if_older(contents.recovered.last_index)
@@ -152,6 +160,11 @@ async def start_member(
     tree.add("tasks", tasks := BackgroundTasks(member))
     await tree.start_children()
     await tasks.become_ready()
+    ports.on_client.append(keeper.saw)
+    tree.add("certificate-register", keeper)
+    await tree.start_children()
+    if config.join and not config.replica:
+        await become_voter(member, reconfiguration)
 
     # Serve clients.
     v2_metrics = V2Metrics(applier.v2.counters, applier.v2.hub)
@@ -162,7 +175,14 @@ async def start_member(
         tree.add("audit-log", audit_log := AuditLogService(config.audit_log))
         audit = Audit(metrics, applier, audit_log.write, wall_time)
     clients = ClientPortsService(
-        member, reactor, ports, reconfiguration=reconfiguration, statistics=statistics, tokens=tokens, audit=audit
+        member,
+        reactor,
+        ports,
+        reconfiguration=reconfiguration,
+        statistics=statistics,
+        tokens=tokens,
+        audit=audit,
+        keeper=keeper,
     )
     tree.add("client-ports", clients)
     tree.add("leadership", LeadershipService(member))  # after the ports, so that clients are served during a transfer

@@ -11,8 +11,10 @@ from twisted.internet.threads import deferToThreadPool
 from twisted.logger import Logger
 
 from twistedkv.app.data.wal import check_wal_was_moved, wal_database
-from twistedkv.app.pki.authority import CertificateFileError
+from twistedkv.app.pki.authority import CertificateFileError, ensure_certificates, keeps_key_elsewhere
 from twistedkv.app.pki.automatic import with_own_certificates
+from twistedkv.app.pki.joining import join
+from twistedkv.app.pki.options import why_not_managed
 from twistedkv.config.options import Config
 from twistedkv.reactor import Reactor
 from twistedkv.storage.backend import BackendError
@@ -50,6 +52,8 @@ class CertificatesService(Service):
 
     async def _prepare(self) -> Config:
         config = self._given
+        if config.join:
+            config = self._given = await join(config, self._reactor)
         database = wal_database(config) if config.makes_client_certificates or config.makes_peer_certificates else None
         if database is None:
             return with_own_certificates(config)
@@ -85,3 +89,25 @@ class CertificatesService(Service):
             with_own_certificates(self._given)
         except (CertificateFileError, OSError) as error:
             _log.warn("cannot renew the certificates: {error}", error=error)
+
+
+async def share_authority(config: Config, reactor: Reactor) -> None:
+    """If the CA is also in the database, replace the earlier of the two copies by the later one.
+
+    Raises:
+        BackendError, CertificateFileError, OSError: see :func:`~twistedkv.app.pki.shared.shared_authority`.
+    """
+    directory = config.own_certificates_directory
+    if why_not_managed(config) or keeps_key_elsewhere(directory) or (database := wal_database(config)) is None:
+        return
+    from twistedkv.app.pki.shared import shared_authority  # rarely used
+
+    def share() -> None:
+        with shared_authority(database, directory):
+            ensure_certificates(directory, days=365 * config.self_signed_cert_validity)
+
+    try:
+        await deferToThreadPool(reactor, reactor.getThreadPool(), share)
+    except CancelledError:
+        database.interrupt()
+        raise

@@ -17,6 +17,7 @@ from twistedkv.config.addresses import to_open
 from twistedkv.config.options import Config
 from twistedkv.config.urls import Url
 from twistedkv.errors import Code, KVError
+from twistedkv.pb.methods import REDEEM
 from twistedkv.protocols.grpc.server import GrpcServerConnection
 from twistedkv.protocols.http import Site
 from twistedkv.protocols.http2.keepalive import Keepalive
@@ -25,6 +26,7 @@ from twistedkv.protocols.httpserver import HTTP1Connection, HTTP1Server
 from twistedkv.protocols.port import HTTPPort
 from twistedkv.protocols.rpc import CallObserver, MethodTable, Peer
 from twistedkv.protocols.sockets.writebatch import WriteBatch
+from twistedkv.protocols.tls.issued import INVITATION_NAME
 from twistedkv.protocols.tls.layer import ServerContext
 from twistedkv.reactor import Reactor
 from twistedkv.server.builder import GRPC_OVERHEAD_BYTES
@@ -41,12 +43,21 @@ class CertificateRequiredError(KVError):
     code, text = Code.UNAUTHENTICATED, "a client certificate is required"
 
 
+class OnlyInvitedError(KVError):
+    """The certificate of an invitation is for a single call."""
+
+    code, text = Code.PERMISSION_DENIED, "twistedkv: an invitation is only for `twistedkv --join` or `tkv login`"
+
+
 class ClientPorts:
     """Opens the ports, and serves the API on them. What they serve can be replaced while they are open.
 
     Args:
         tls: certificates for the URLs that need them.
         wall_s: returns the wall-clock time in seconds since 1970.
+
+    Attributes:
+        on_client: each is called with the certificate of each new connection, in DER.
     """
 
     def __init__(
@@ -58,6 +69,7 @@ class ClientPorts:
         self._tls = tls
         self._max_message_bytes = config.max_request_bytes + GRPC_OVERHEAD_BYTES
         self.wall_s = wall_s
+        self.on_client: list[Callable[[bytes], None]] = []
         self._limits = Limits(concurrent_streams=min(config.max_concurrent_streams, 2**31 - 1))
         # Over TLS, etcd serves gRPC through Go's HTTP server (embed/serve.go), which does not limit the clients' pings,
         # so we limit them only without TLS. Go's server sends no pings either, but we do, to detect dead clients.
@@ -121,6 +133,10 @@ class ClientPorts:
             raise ConnectionRefusedError
         return port.build(None, Peer(host, number, common_name=None, secure=False, user=user))
 
+    def certificates(self) -> set[bytes]:
+        """The certificates of the clients that are connected now, in DER."""
+        return set().union(*(port.certificates() for port in self._ports.values()))
+
     def stop(self) -> Deferred[Any]:
         """Close the ports; see :meth:`HTTPPort.stop`. May be called twice."""
         return gatherResults([port.stop() for port in self._ports.values()])
@@ -134,21 +150,38 @@ class ClientPorts:
         observer: CallObserver,
         console: Site | None = None,
     ) -> None:
-        refused = refused_methods(CertificateRequiredError())
-        console = console or HTTPSite(None, self.wall_s)
+        nothing = HTTPSite(None, self.wall_s)
+        redeem = methods.by_path.get(REDEEM.path)
+        for_invited = refused_methods(OnlyInvitedError())
+        if redeem is not None:
+            for_invited.by_path[REDEEM.path] = redeem
+        trusted, browsers, invited = (
+            (table, plain, HTTP1Server(self._reactor, plain, self._write_batch))
+            for table, plain in (
+                (methods, site),
+                (refused_methods(CertificateRequiredError()), console or nothing),
+                (for_invited, nothing),
+            )
+        )
+
+        def admit(peer: Peer) -> tuple[MethodTable, Site, HTTP1Server]:
+            if peer.lacks_certificate:
+                return browsers
+            if peer.common_name == INVITATION_NAME:
+                return invited
+            for tell in self.on_client:
+                tell(peer.certificate)
+            return trusted
 
         def http2(peer: Peer) -> GrpcServerConnection:
             keepalive = self._free if peer.secure else self._policed
-            table, plain = (refused, console) if peer.lacks_certificate else (methods, site)
+            table, plain, _ = admit(peer)
             return GrpcServerConnection(
                 table, peer, self._limits, self._max_message_bytes, log_failure, observer, keepalive, plain
             )
 
-        for_all = HTTP1Server(self._reactor, site, self._write_batch)
-        for_browsers = HTTP1Server(self._reactor, console, self._write_batch)
-
         def http1(peer: Peer) -> HTTP1Connection:
-            return (for_browsers if peer.lacks_certificate else for_all).connection(peer)
+            return admit(peer)[2].connection(peer)
 
         if purpose in self._ports:
             self._ports[purpose].replace_protocols(http2, http1)

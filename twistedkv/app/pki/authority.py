@@ -1,13 +1,14 @@
 """Creates a CA and certificates for a server, a peer and a client, so that TLS works without configuration.
 
-Valid certificates are kept. A certificate is created again if it is missing, was not signed by the CA, expires within
-30 days, or was created while the clock was ahead. The private key is replaced first and then the certificate, each by a
-rename. After a crash between the two, they do not match, and the next call creates both again.
+Valid certificates are kept. A certificate is created again if it is missing, was not signed by the CA, is due for
+renewal, or was created while the clock was ahead. A member keeps its keys, because they are what a revocation names.
+
+While a cluster replaces its CA, ``ca.crt`` lists both CAs and ``ca.key`` has both keys, the old one first.
 
 The CA signs the certificates of both clients and peers. They differ in the common name: members that use these
 certificates only accept peers with :data:`PEER_NAME`.
 
-All members of a cluster need the same CA. Its key can stay in one place: :func:`issue_certificates` creates the other
+All members of a cluster need the same CA. If its key is to stay in one place, :func:`issue_certificates` creates the
 members' certificates there, and :func:`given_certificates` checks them on the members.
 """
 
@@ -16,31 +17,36 @@ from __future__ import annotations
 import datetime
 import socket
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
-from ipaddress import ip_address
+from functools import lru_cache
 from pathlib import Path
 from typing import Final
 
 from cryptography import x509
-from cryptography.exceptions import InvalidSignature
-from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.exceptions import UnsupportedAlgorithm
+from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec, ed448, ed25519, rsa
-from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
+from twistedkv.app.pki.signing import LEAF_DAYS, Issuer, hosts_of, is_due, is_signed_by, subject_names, subject_of
 from twistedkv.privatefiles import keep_private, make_directory, replace_file
-from twistedkv.protocols.tls.certificates import is_good_for
+from twistedkv.protocols.tls.certificates import common_name, is_good_for
+from twistedkv.protocols.tls.issued import (
+    CA_NAME,
+    CLIENT_NAME,
+    PEER_NAME,
+    PEM,
+    PEM_KEY,
+    SERVER_NAME,
+    Key,
+    key_pem,
+    new_key,
+)
 
-CA_DAYS: Final = 3650
-LEAF_DAYS: Final = 365
-RENEW: Final = datetime.timedelta(days=30)
-BACKDATE: Final = datetime.timedelta(days=7)  # for machines whose clock is slow
+LOOPBACK: Final = ("localhost", "127.0.0.1", "::1")
 
-SERVER_AUTH: Final = ExtendedKeyUsageOID.SERVER_AUTH
-CLIENT_AUTH: Final = ExtendedKeyUsageOID.CLIENT_AUTH
-PEER_NAME: Final = "twistedkv-peer"  # common name, used only in peer certificates
-
-_LOOPBACK: Final = ("localhost", "127.0.0.1", "::1")
-_Key = rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey | ed25519.Ed25519PrivateKey | ed448.Ed448PrivateKey
+_MAX_KEPT_HOSTS: Final = 64  # of a certificate that is replaced; a pod gets another address at each start
+_SupportedKey = rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey | ed25519.Ed25519PrivateKey | ed448.Ed448PrivateKey
 
 
 class CertificateFileError(ValueError):
@@ -64,11 +70,15 @@ class Certificates:
     peer: Pair
     client: Pair
 
+    @classmethod
+    def at(cls, home: Path) -> Certificates:
+        """The files in this directory, whether they exist or not."""
+        return cls(*(Pair(home / f"{name}.crt", home / f"{name}.key") for name in ("ca", "server", "peer", "client")))
 
-@dataclass(frozen=True, slots=True)
-class _Issuer:
-    certificate: x509.Certificate
-    key: _Key
+    @property
+    def leaves(self) -> dict[str, Pair]:
+        """The files of server, peer and client, by their common names."""
+        return {SERVER_NAME: self.server, PEER_NAME: self.peer, CLIENT_NAME: self.client}
 
 
 def _utc_now() -> datetime.datetime:
@@ -93,11 +103,9 @@ def ensure_certificates(
             have certificates from it.
         OSError: the directory cannot be written.
     """
-    home = _make_home(directory)
-    moment = now()
-    files = _files(home)
-    issuer = _ensure_ca(files.ca, moment)
-    _issue_missing(files, issuer, _subject_names((*_LOOPBACK, socket.gethostname(), *hosts)), moment, days)
+    files, moment = Certificates.at(make_home(directory)), now()
+    issuers = _ensure_ca(files.ca, moment)
+    _issue_missing(files, issuers, subject_names((*LOOPBACK, socket.gethostname(), *hosts)), moment, days)
     return files
 
 
@@ -123,11 +131,11 @@ def issue_certificates(
     moment = now()
     source = _authority_in(Path(authority))
     if not source.certificate.exists():
-        _make_home(authority)
-    issuer = _ensure_ca(source, moment)
-    files = _files(_make_home(directory))
-    _copy_authority(source, issuer, files.ca)
-    _issue_missing(files, issuer, _subject_names((*_LOOPBACK, *hosts)), moment, LEAF_DAYS)
+        make_home(authority)
+    issuers = _ensure_ca(source, moment)
+    files = Certificates.at(make_home(directory))
+    _copy_authority(source, issuers[0], files.ca)
+    _issue_missing(files, issuers, subject_names((*LOOPBACK, *hosts)), moment, LEAF_DAYS)
     return replace(files, ca=Pair(files.ca.certificate, source.key))
 
 
@@ -150,13 +158,12 @@ def issue_user_certificate(
     source = _authority_in(Path(directory if authority is None else authority))
     moment = now()
     issuer = _existing_ca(source, moment)
-    home = _make_home(directory)
+    home = make_home(directory)
     if source.key.parent.resolve() != home.resolve():
-        _copy_authority(source, issuer, _files(home).ca)
+        _copy_authority(source, issuer, Certificates.at(home).ca)
     pair = Pair(home / f"{user}.crt", home / f"{user}.key")
-    if _fault(pair, [issuer.certificate], [], is_peer=False) or _time_left(pair, moment) < RENEW:
-        extensions = [x509.ExtendedKeyUsage([CLIENT_AUTH]), _key_identifier(issuer.certificate)]
-        _create(pair, user, issuer, moment, LEAF_DAYS, extensions)
+    if _fault(pair, [issuer.certificate], [], is_peer=False) or is_due(read_certificate(pair), moment):
+        _write(pair, user, issuer, moment, LEAF_DAYS, [], new_key())
     return pair
 
 
@@ -178,34 +185,78 @@ def renew_certificates(
         CertificateFileError: ``directory`` has no certificates of ours, or the CA cannot be used.
         OSError: the directory cannot be written.
     """
-    files = _files(Path(directory))
+    files = Certificates.at(Path(directory))
     source = _authority_in(Path(authority)) if authority is not None else files.ca
     moment = now()
     issuer = _existing_ca(source, moment)
     try:
-        names = x509.load_pem_x509_certificate(files.server.certificate.read_bytes()).extensions
-        subject_names = list(names.get_extension_for_class(x509.SubjectAlternativeName).value)
-    except (OSError, ValueError, x509.ExtensionNotFound) as error:
+        names = hosts_of(read_certificate(files.server))
+    except (OSError, ValueError) as error:
         raise CertificateFileError(f"{directory} has no certificates to renew: {error}") from error
-    if issuer.certificate not in _trusted_authorities(files.ca):
+    if issuer.certificate not in trusted_authorities(files.ca):
         raise CertificateFileError(
             f"the certificates in {directory} are not from the CA in {source.key.parent}; to replace their CA, first "
             f"append {source.certificate} to {files.ca.certificate}"
         )
     if hosts:
-        subject_names = _subject_names((*_LOOPBACK, *hosts))
-    _issue_missing(files, issuer, subject_names, moment, LEAF_DAYS, datetime.timedelta.max)
+        names = subject_names((*LOOPBACK, *hosts))
+    for name, pair in files.leaves.items():
+        _write(pair, name, issuer, moment, LEAF_DAYS, names, own_key(pair))
     return replace(files, ca=Pair(files.ca.certificate, source.key))
+
+
+def reissue(pair: Pair, issuer: Issuer, now: datetime.datetime, days: int) -> None:
+    """Replace one of a member's certificates by one from ``issuer``, unless it is from that CA. Blocks."""
+    old = read_certificate(pair)
+    if not is_signed_by(old, issuer.certificate):
+        _write(pair, common_name(old) or "", issuer, now, days, hosts_of(old), own_key(pair))
+
+
+def own_key(pair: Pair) -> Key:
+    """The private key of ``pair``. A new one is created and saved if it is missing or damaged. Blocks."""
+    with suppress(FileNotFoundError, ValueError):
+        return read_keys(pair.key.read_bytes(), pair.key)[0]
+    replace_file(pair.key, key_pem(key := new_key()))
+    return key
+
+
+def read_certificate(pair: Pair) -> x509.Certificate:
+    """The first certificate in the file. Raises OSError or ValueError if there is none."""
+    return x509.load_pem_x509_certificate(pair.certificate.read_bytes())
+
+
+def read_keys(content: bytes, file: Path) -> list[Key]:
+    """The private keys in the content of a file. Raises ValueError if it has none, or one that cannot be used."""
+    try:
+        return [_load_key(each) for each in PEM_KEY.findall(content) or [content]]
+    except TypeError:
+        raise ValueError(f"{file.name} is encrypted; `openssl pkey -in {file} -out FILE` decrypts it") from None
+    except UnsupportedAlgorithm as error:
+        raise ValueError(f"{file.name} has a key type that TLS does not support") from error
+
+
+@lru_cache(maxsize=16)  # checking an RSA key takes 50 ms
+def _load_key(content: bytes) -> Key:
+    key = serialization.load_pem_private_key(content, password=None)
+    if not isinstance(key, _SupportedKey):
+        raise UnsupportedAlgorithm(type(key).__name__)
+    return key
+
+
+def issuers_among(authorities: Sequence[x509.Certificate], keys: Sequence[Key]) -> list[Issuer]:
+    """The CAs that one of the keys belongs to, in their order."""
+    found = [(each, [key for key in keys if key.public_key() == each.public_key()]) for each in authorities]
+    return [Issuer(each, own[0]) for each, own in found if own]
 
 
 def has_authority(directory: str | Path) -> bool:
     """Whether ``directory`` has a CA certificate."""
-    return _files(Path(directory)).ca.certificate.exists()
+    return Certificates.at(Path(directory)).ca.certificate.exists()
 
 
 def keeps_key_elsewhere(directory: str | Path) -> bool:
     """Whether ``directory`` has a CA certificate without its key, as created by :func:`issue_certificates`."""
-    return has_authority(directory) and not _files(Path(directory)).ca.key.exists()
+    return has_authority(directory) and not Certificates.at(Path(directory)).ca.key.exists()
 
 
 def is_next_authority(directory: Path, certificates: bytes, key: bytes) -> bool:
@@ -217,8 +268,8 @@ def is_next_authority(directory: Path, certificates: bytes, key: bytes) -> bool:
     Raises:
         CertificateFileError: the CA in ``directory`` cannot be used.
     """
-    ca = _files(directory).ca
-    signing, listed = _ensure_ca(ca, _utc_now()).certificate, _trusted_authorities(ca)
+    ca = Certificates.at(directory).ca
+    signing, listed = _ensure_ca(ca, _utc_now())[-1].certificate, trusted_authorities(ca)
     before = x509.load_pem_x509_certificates(certificates)
     return listed[0] in before and before[-1] in listed and (signing == listed[-1] or ca.key.read_bytes() == key)
 
@@ -234,12 +285,12 @@ def given_certificates(
     Raises:
         CertificateFileError: a certificate is missing, damaged, expired, from another CA, or lacks a host.
     """
-    files = _files(Path(directory))
+    files = Certificates.at(Path(directory))
     moment = now()
-    authorities = _trusted_authorities(files.ca)
+    authorities = trusted_authorities(files.ca)
     for pair in (files.server, files.peer):
-        fault = _fault(pair, authorities, _subject_names(hosts), is_peer=pair is files.peer)
-        if not fault and _time_left(pair, moment) <= datetime.timedelta():
+        fault = _fault(pair, authorities, subject_names(hosts), is_peer=pair is files.peer)
+        if not fault and read_certificate(pair).not_valid_after_utc <= moment:
             fault = "it has expired"
         if fault:
             options = " ".join(("--ca <directory of the CA>", *(f"--host {host}" for host in hosts)))
@@ -250,24 +301,19 @@ def given_certificates(
     return files
 
 
-def _make_home(directory: str | Path) -> Path:
+def make_home(directory: str | Path) -> Path:
+    """Create a directory for certificates, or make an existing one private."""
     home = Path(directory)
     make_directory(home)
     home.chmod(0o700)
-    files = _files(home)
+    files = Certificates.at(home)
     for pair in (files.ca, files.server, files.peer, files.client):  # do not change other files
         keep_private(pair.certificate)
         keep_private(pair.key)
     return home
 
 
-def _files(home: Path) -> Certificates:
-    return Certificates(
-        *(Pair(home / f"{name}.crt", home / f"{name}.key") for name in ("ca", "server", "peer", "client"))
-    )
-
-
-def _trusted_authorities(ca: Pair) -> list[x509.Certificate]:
+def trusted_authorities(ca: Pair) -> list[x509.Certificate]:
     """The CAs in ``ca.crt``: while one is being replaced, both the old and the new one.
 
     Raises:
@@ -285,7 +331,7 @@ def _authority_in(home: Path) -> Pair:
     Raises:
         CertificateFileError: there are only other certificates, so this is not the place for a new CA.
     """
-    ours, of_cfssl = _files(home).ca, Pair(home / "ca.pem", home / "ca-key.pem")
+    ours, of_cfssl = Certificates.at(home).ca, Pair(home / "ca.pem", home / "ca-key.pem")
     if ours.certificate.exists():
         return ours
     if of_cfssl.certificate.exists():
@@ -297,7 +343,7 @@ def _authority_in(home: Path) -> Pair:
     return ours
 
 
-def _copy_authority(source: Pair, issuer: _Issuer, copy: Pair) -> None:
+def _copy_authority(source: Pair, issuer: Issuer, copy: Pair) -> None:
     """Copy the certificate of a CA, but not its key, unless the copy already lists it.
 
     Raises:
@@ -306,29 +352,32 @@ def _copy_authority(source: Pair, issuer: _Issuer, copy: Pair) -> None:
     if not copy.certificate.exists() and not copy.key.exists():
         replace_file(copy.certificate, source.certificate.read_bytes())
         return
-    if copy.key.exists() or issuer.certificate not in _trusted_authorities(copy):
+    if copy.key.exists() or issuer.certificate not in trusted_authorities(copy):
         home, authority = copy.certificate.parent, source.certificate.parent
         raise CertificateFileError(f"{home} has a CA of its own and cannot take the one in {authority}")
 
 
-def _existing_ca(pair: Pair, now: datetime.datetime) -> _Issuer:
+def _existing_ca(pair: Pair, now: datetime.datetime) -> Issuer:
     if not pair.key.exists():
         raise CertificateFileError(f"the CA's key {pair.key} is missing; specify its directory with --ca")
-    return _ensure_ca(pair, now)
+    return _ensure_ca(pair, now)[0]
 
 
-def _ensure_ca(pair: Pair, now: datetime.datetime) -> _Issuer:
+def _ensure_ca(pair: Pair, now: datetime.datetime) -> list[Issuer]:
+    """The valid CAs whose key is there, of which there is at least one."""
     if not pair.certificate.exists():  # a key without certificate has not signed anything yet
-        _create(pair, "twistedkv CA", None, now, CA_DAYS)
+        created = Issuer.create(CA_NAME, now)
+        replace_file(pair.key, key_pem(created.key))
+        replace_file(pair.certificate, created.certificate.public_bytes(PEM))
     try:
-        issuer = _read_pair(pair, is_ca=True)
-        if not _is_authority(issuer.certificate):
+        issuers = _matching(x509.load_pem_x509_certificates(pair.certificate.read_bytes()), pair)
+        if not _is_authority(issuers[0].certificate):
             raise ValueError(f"{pair.certificate.name} is not the certificate of a CA")
     except (OSError, ValueError, TypeError) as error:
         raise CertificateFileError(f"the CA in {pair.certificate.parent} cannot be used: {error}") from error
-    if issuer.certificate.not_valid_after_utc <= now:
-        raise CertificateFileError(f"the CA in {pair.certificate} has expired")
-    return issuer
+    if valid := [each for each in issuers if each.certificate.not_valid_after_utc > now]:
+        return valid
+    raise CertificateFileError(f"the CA in {pair.certificate} has expired")
 
 
 def _is_authority(certificate: x509.Certificate) -> bool:
@@ -341,105 +390,45 @@ def _is_authority(certificate: x509.Certificate) -> bool:
         return False
 
 
-def _key_identifier(authority: x509.Certificate) -> x509.AuthorityKeyIdentifier:
-    """How certificates name the key of their CA. It can be computed in several ways, so the CA's own result is used."""
-    try:
-        identifier = authority.extensions.get_extension_for_class(x509.SubjectKeyIdentifier).value
-    except x509.ExtensionNotFound:
-        return x509.AuthorityKeyIdentifier.from_issuer_public_key(authority.public_key())  # type: ignore[arg-type]
-    return x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(identifier)
-
-
 def _issue_missing(
-    files: Certificates,
-    issuer: _Issuer,
-    names: list[x509.GeneralName],
-    now: datetime.datetime,
-    days: int,
-    renew: datetime.timedelta = RENEW,
+    files: Certificates, issuers: Sequence[Issuer], names: list[x509.GeneralName], now: datetime.datetime, days: int
 ) -> None:
-    """Create what is missing, faulty, not valid yet, or expires within ``renew``."""
-    authority = _key_identifier(issuer.certificate)
-    for pair, common_name, usages, its_names in (
-        (files.server, "twistedkv-server", [SERVER_AUTH], names),
-        (files.peer, PEER_NAME, [SERVER_AUTH, CLIENT_AUTH], names),
-        (files.client, "twistedkv-client", [CLIENT_AUTH], []),
-    ):
-        fault = _fault(pair, [issuer.certificate], its_names, is_peer=pair is files.peer)
-        if fault or _time_left(pair, now) < renew or _is_from_future(pair, issuer, now):
-            extensions: list[x509.ExtensionType] = [x509.ExtendedKeyUsage(usages), authority]
-            if its_names:
-                extensions.append(x509.SubjectAlternativeName(its_names))
-            _create(pair, common_name, issuer, now, days, extensions)
+    """Create what is missing, faulty, not valid yet, or due. A certificate keeps its CA and its hosts."""
+    for name, pair in files.leaves.items():
+        wanted = [] if pair is files.client else names
+        try:
+            old = read_certificate(pair)
+        except (OSError, ValueError):
+            _write(pair, name, issuers[0], now, days, wanted, own_key(pair))
+            continue
+        issuer = next((each for each in issuers if is_signed_by(old, each.certificate)), issuers[0])
+        # If the CA is not valid yet either, the clock is probably behind now, and a new certificate would not help.
+        is_from_future = issuer.certificate.not_valid_before_utc <= now < old.not_valid_before_utc
+        if is_from_future or _fault(pair, [issuer.certificate], wanted, is_peer=pair is files.peer) or is_due(old, now):
+            hosts = list(dict.fromkeys([*hosts_of(old)[:_MAX_KEPT_HOSTS], *wanted]))
+            _write(pair, name, issuer, now, days, hosts, own_key(pair))
 
 
-def _create(
-    pair: Pair,
-    common_name: str,
-    issuer: _Issuer | None,
-    now: datetime.datetime,
-    days: int,
-    extensions: Sequence[x509.ExtensionType] = (),
+def _write(
+    pair: Pair, name: str, issuer: Issuer, now: datetime.datetime, days: int, hosts: list[x509.GeneralName], key: Key
 ) -> None:
-    """Create a key and its certificate. Without ``issuer`` it is a CA, which signs its own."""
-    key = ec.generate_private_key(ec.SECP256R1())
-    subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, common_name)])
-    is_ca = issuer is None
-    usage = x509.KeyUsage(
-        digital_signature=not is_ca,
-        content_commitment=False,
-        key_encipherment=False,
-        data_encipherment=False,
-        key_agreement=False,
-        key_cert_sign=is_ca,
-        crl_sign=is_ca,
-        encipher_only=False,
-        decipher_only=False,
-    )
-    builder = (
-        x509.CertificateBuilder()
-        .subject_name(subject)
-        .issuer_name(issuer.certificate.subject if issuer else subject)
-        .public_key(key.public_key())
-        .serial_number(x509.random_serial_number())
-        .not_valid_before(now - BACKDATE)
-        .not_valid_after(now + datetime.timedelta(days=days))
-        .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
-        .add_extension(x509.BasicConstraints(ca=is_ca, path_length=0 if is_ca else None), critical=True)
-        .add_extension(usage, critical=True)
-    )
-    for extension in extensions:
-        builder = builder.add_extension(extension, critical=False)
-    signing = issuer.key if issuer else key
-    has_digest = isinstance(signing, ed25519.Ed25519PrivateKey | ed448.Ed448PrivateKey)
-    certificate = builder.sign(signing, None if has_digest else hashes.SHA256())
-    pem = serialization.Encoding.PEM
-    replace_file(pair.key, key.private_bytes(pem, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()))
-    replace_file(pair.certificate, certificate.public_bytes(pem))
-
-
-def _is_signed_by(certificate: x509.Certificate, authority: x509.Certificate) -> bool:
-    try:
-        certificate.verify_directly_issued_by(authority)
-    except (InvalidSignature, ValueError, TypeError):  # wrong key, name of the issuer, or type of key
-        return False
-    return True
+    """Create a certificate for ``key``. After a crash between the two files, the next call creates it again."""
+    certificate = issuer.issue(subject_of(name), key.public_key(), now, days, () if name == CLIENT_NAME else hosts)
+    if not pair.key.exists() or pair.key.read_bytes() != key_pem(key):
+        replace_file(pair.key, key_pem(key))
+    replace_file(pair.certificate, certificate.public_bytes(PEM))
 
 
 def _fault(pair: Pair, authorities: Sequence[x509.Certificate], names: list[x509.GeneralName], *, is_peer: bool) -> str:
     """Why the certificate cannot be used, not considering its expiry; empty if it can."""
     try:
-        certificate = _read_pair(pair).certificate
-        if not any(_is_signed_by(certificate, authority) for authority in authorities):
+        certificate = _matching([read_certificate(pair)], pair)[0].certificate
+        if not any(is_signed_by(certificate, authority) for authority in authorities):
             return "it is not signed by the CA"
-        carried = (
-            list(certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value) if names else []
-        )
-    except (OSError, ValueError, TypeError, x509.ExtensionNotFound) as error:
+        carried = hosts_of(certificate)
+    except (OSError, ValueError, TypeError) as error:
         return str(error)
-    if is_peer and PEER_NAME not in [
-        name.value for name in certificate.subject.get_attributes_for_oid(NameOID.COMMON_NAME)
-    ]:
+    if is_peer and common_name(certificate) != PEER_NAME:
         return f"other members would refuse it, because its common name is not {PEER_NAME}"
     missing = [
         str(name.value) for name in names if name not in carried and not is_good_for(certificate, str(name.value))
@@ -447,40 +436,8 @@ def _fault(pair: Pair, authorities: Sequence[x509.Certificate], names: list[x509
     return f"it is not valid for {', '.join(missing)}" if missing else ""
 
 
-def _time_left(pair: Pair, now: datetime.datetime) -> datetime.timedelta:
-    """Time until the certificate expires."""
-    return x509.load_pem_x509_certificate(pair.certificate.read_bytes()).not_valid_after_utc - now
-
-
-def _is_from_future(pair: Pair, issuer: _Issuer, now: datetime.datetime) -> bool:
-    """Whether the certificate was created while the clock was ahead.
-
-    Not if the CA is not valid yet either. Then the clock is probably behind now, and a new certificate would not help.
-    """
-    created = x509.load_pem_x509_certificate(pair.certificate.read_bytes())
-    return issuer.certificate.not_valid_before_utc <= now < created.not_valid_before_utc
-
-
-def _subject_names(hosts: Sequence[str]) -> list[x509.GeneralName]:
-    names: list[x509.GeneralName] = []
-    for host in dict.fromkeys(hosts):
-        try:
-            names.append(x509.IPAddress(ip_address(host)))
-        except ValueError:
-            names.append(x509.DNSName(host.lower() if host.isascii() else host.encode("idna").decode()))
-    return names
-
-
-def _read_pair(pair: Pair, *, is_ca: bool = False) -> _Issuer:
-    """The key and its certificate, which is the first in its file. While a CA is replaced, it may be a later one."""
-    listed = x509.load_pem_x509_certificates(pair.certificate.read_bytes())
-    try:
-        key = serialization.load_pem_private_key(pair.key.read_bytes(), password=None)
-    except TypeError:
-        raise ValueError(f"{pair.key.name} is encrypted; `openssl pkey -in {pair.key} -out FILE` decrypts it") from None
-    if not isinstance(key, _Key):
-        raise ValueError(f"{pair.key.name} has a key type that TLS does not support")
-    for certificate in listed if is_ca else listed[:1]:
-        if certificate.public_key() == key.public_key():
-            return _Issuer(certificate, key)
+def _matching(certificates: Sequence[x509.Certificate], pair: Pair) -> list[Issuer]:
+    """The certificates whose key is in the key file of ``pair``. Raises ValueError if there is none."""
+    if found := issuers_among(certificates, read_keys(pair.key.read_bytes(), pair.key)):
+        return found
     raise ValueError(f"{pair.key.name} is not the key of {pair.certificate.name}")

@@ -10,7 +10,6 @@ from twisted.logger import Logger
 
 from twistedkv.app.hints import connection_lines
 from twistedkv.app.pki.authority import (
-    PEER_NAME,
     CertificateFileError,
     Pair,
     ensure_certificates,
@@ -21,6 +20,7 @@ from twistedkv.app.pki.authority import (
 from twistedkv.config.addresses import is_wildcard, own_addresses
 from twistedkv.config.options import Config
 from twistedkv.privatefiles import make_directory
+from twistedkv.protocols.tls.issued import PEER_NAME
 
 _log = Logger()
 
@@ -40,8 +40,8 @@ def with_own_certificates(config: Config) -> Config:
     verifies_peers = config.makes_peer_certificates and not config.peer_auto_tls
     if config.has_others and verifies_peers and not has_authority(directory):
         raise CertificateFileError(
-            "other members could not verify a certificate that this member creates itself: put certificates made by "
-            f"`tkv certs` into {directory}, or set --peer-cert-file, --peer-key-file and "
+            "other members could not verify a certificate that this member creates itself: use `tkv member invite`, "
+            f"put certificates made by `tkv certs` into {directory}, or set --peer-cert-file, --peer-key-file and "
             "--peer-trusted-ca-file"
         )
     shares_port = config.replica and config.socket_reuse_port

@@ -1,4 +1,4 @@
-"""``certs``: creates, shows and renews certificates."""
+"""``certs``: creates, shows and renews files. :mod:`twistedkv.cli.admin.register` has the commands for a cluster."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
+from twistedkv.cli.admin import register
 from twistedkv.cli.command import Group, settings
 from twistedkv.cli.connections.target import DEFAULT_ENDPOINT, fill_in
 from twistedkv.cli.failures import CommandError, Status, as_command_error
@@ -33,9 +34,11 @@ _GUESSES: Final = {
     "Did you mean 'create'?": "add build gen gencert generate genkey init initca install issue make mk req request "
     "setup sign",
     "Did you mean 'show'?": "cat certinfo check check-expiration describe details display dump expiration expiry get "
-    "info inspect list ls print read status validate verify view",
-    "Did you mean 'renew'?": "extend recreate refresh regen regenerate reissue rekey reload replace rotate update",
-    "To revoke a certificate, list it in a server's --client-crl-file.": "crl gencrl invalidate revoke unrevoke",
+    "info inspect print read status validate verify view",
+    "Did you mean 'renew'?": "extend recreate refresh regen regenerate reissue rekey reload replace update",
+    "Did you mean 'list'?": "ls",
+    "Did you mean 'rotate-ca'?": "rotate",
+    "Did you mean 'revoke'?": "crl gencrl invalidate unrevoke",
     "See certs --help.": "clean clear convert copy del delete destroy download export fetch help import purge remove "
     "reset rm trust uninstall upload version",
 }
@@ -69,7 +72,9 @@ _host_option = click.option(
 
 def _check_user(_: click.Context, __: click.Parameter, user: str) -> str:
     """Reject user names that are not valid as a common name or a file name."""
-    if user in _ROLES or (user and not re.fullmatch(r"[^/\0]{1,64}", user)):
+    if user in (*_ROLES, "twistedkv-server", "twistedkv-peer", "twistedkv-invitation") or (
+        user and not re.fullmatch(r"[^/\0]{1,64}", user)
+    ):
         raise click.BadParameter(f"cannot create a certificate for the user name {user!r}")
     return user
 
@@ -88,14 +93,14 @@ class _CreateByDefault(Group):
         return super().parse_args(ctx, args)
 
     def _advice_for(self, word: str) -> str:
-        """A hint if ``word`` is probably a wrong subcommand (``shw``, ``list``) rather than a directory (``shop``)."""
+        """A hint if ``word`` is probably a wrong subcommand (``shw``, ``ls``) rather than a directory (``shop``)."""
         from difflib import get_close_matches  # seldom needed
 
         if not re.fullmatch(r"[a-z][a-z-]+", word):
             return ""
         known = {name: f"Did you mean {name!r}?" for name in self.commands}
         known |= {name: advice for advice, names in _GUESSES.items() for name in names.split()}
-        usual = [*self.commands, "revoke", "rotate", "generate"]  # others are too similar to names such as "issuer"
+        usual = [*self.commands, "rotate", "generate"]  # others are too similar to names such as "issuer"
         likely = [name for name in usual if sorted(name) == sorted(word) or name.startswith(word)]
         likely += get_close_matches(word, usual, cutoff=0.8)
         return next((known[name] for name in (word, *likely) if name in known), "")
@@ -103,40 +108,23 @@ class _CreateByDefault(Group):
 
 @click.group(cls=_CreateByDefault)
 def certs() -> None:
-    """Create, show and renew certificates.
+    """List, renew and revoke certificates, or create them by hand.
 
-    `certs DIRECTORY` is short for `certs create DIRECTORY`. The command creates a CA, and server, peer and client
-    certificates. Valid certificates are kept. The server and peer certificates are valid for localhost, every --host
-    and, without --ca, the host name of this machine. A new --host is added to existing certificates.
+    A cluster issues and renews certificates itself: see `member invite` and `user invite`. The commands list, revoke,
+    rotate-ca and adopt, and renew without a directory, talk to the cluster. The others work on files.
 
-    Members on several machines need a common CA. Create the CA first, and then a directory for each member. Specify the
-    addresses at which clients and other members reach the member:
-
-    \b
-      tkv certs ca
-      tkv certs a --ca ca --host 10.0.0.1
-      tkv certs b --ca ca --host 10.0.0.2 --host b.example.com
-      tkv certs c --ca ca --host 10.0.0.3
-
-    Copy directory a to the first machine, as pki in the member's data directory (mode 0700), and so on. Members use
-    these files automatically. Keep directory ca secret, because ca/ca.key can sign certificates for new members and
-    clients. Use ca/client.crt and ca/client.key for your own client. To renew certificates that expire within 30 days,
-    run the same commands again. Members reload changed files automatically.
-
-    The same CA signs the certificates of members and clients. Members that use the files in pki accept only peers with
-    the common name twistedkv-peer. If you specify the files with options such as --peer-cert-file, also set
-    --peer-cert-allowed-cn=twistedkv-peer.
-
-    With --client-cert-auth, members use the common name of a client's certificate as the user name. --user creates only
-    such a certificate.
+    `certs DIRECTORY` is short for `certs create DIRECTORY`.
 
     \b
     Examples:
-      tkv certs create data/pki --user alice
-      tkv certs show
+      tkv certs list
+      tkv certs revoke shop
       tkv certs show https://10.0.0.1:2379 /etc/kubernetes/pki/etcd
-      tkv certs renew data/pki
     """
+
+
+for _command in (register.list_certificates, register.revoke, register.rotate_ca, register.adopt):
+    certs.add_command(_command)
 
 
 @certs.command()
@@ -151,9 +139,18 @@ def certs() -> None:
     help="Create only a client certificate for this user of the cluster: NAME.crt and NAME.key.",
 )
 def create(directory: str, authority: str | None, hosts: tuple[str, ...], user: str) -> None:
-    """Create certificates that are missing or expire within 30 days. See `certs --help`.
+    """Create a CA, and certificates for a server, a peer and a client, by hand.
 
-    The hosts of existing certificates are kept. Use `certs renew` to remove hosts.
+    Certificates that are not due for renewal are kept. Those of server and peer are valid for localhost, every --host
+    and, without --ca, the host name of this machine. Use `certs renew` to remove hosts. A member uses the files if they
+    are in the directory pki of its data directory, and reloads them when they change. If you name them with options
+    such as --peer-cert-file, also set --peer-cert-allowed-cn=twistedkv-peer, because the same CA signs for clients.
+
+    \b
+    Examples:
+      tkv certs create ca
+      tkv certs create a --ca ca --host 10.0.0.1
+      tkv certs create users --ca ca --user alice
     """
     from twistedkv.app.pki import authority as files  # slow to import, and only needed here
 
@@ -179,21 +176,30 @@ def create(directory: str, authority: str | None, hosts: tuple[str, ...], user: 
 
 
 @certs.command()
-@click.argument("directory", type=click.Path(file_okay=False))
+@click.argument("directory", required=False, type=click.Path(file_okay=False))
 @_authority_option
 @_host_option
-def renew(directory: str, authority: str | None, hosts: tuple[str, ...]) -> None:
-    """Renew the certificates in DIRECTORY, but not the CA.
+@click.option("--force", is_flag=True, help="Without DIRECTORY: renew the certificate even if it is not due.")
+def renew(directory: str | None, authority: str | None, hosts: tuple[str, ...], force: bool) -> None:
+    """Renew the certificate of this connection, or those in DIRECTORY.
 
-    The hosts stay the same, unless --host replaces them. Members reload changed files automatically. To replace the CA,
-    first append the new CA's certificate to ca.crt in DIRECTORY, and then specify the new CA with --ca.
+    Without DIRECTORY, the cluster renews the client certificate if it is due, and updates the CA file. Run this daily
+    for programs that do not renew their certificate themselves.
+
+    With DIRECTORY, its three certificates are signed again by the CA there or in --ca. The hosts stay the same, unless
+    --host replaces them.
 
     \b
     Examples:
-      tkv certs renew data/pki
-      tkv certs renew a --ca=ca
+      tkv certs renew
+      tkv certs renew --profile=shop
       tkv certs renew a --ca=ca --host=10.0.0.7
     """
+    if directory is None:
+        if authority or hosts:
+            raise click.UsageError("--ca and --host require a DIRECTORY")
+        register.renew_connection(force)
+        return
     from twistedkv.app.pki import authority as files
 
     before = _read_certificates(directory)

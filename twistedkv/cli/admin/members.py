@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from twistedkv.cli.admin.memberviews import added_lines, show_added, show_changed, show_members, show_start_settings
+from twistedkv.cli.admin.register import invite_member
 from twistedkv.cli.arguments import consistency_option, exact_arguments, ignored_arguments, parse_hex_id
 from twistedkv.cli.command import Group
 from twistedkv.cli.failures import CommandError, Status, as_command_error
@@ -34,6 +35,9 @@ _peer_urls_option: Final = click.option(
 @click.group(cls=Group)
 def member() -> None:
     """Add, remove and update members."""
+
+
+member.add_command(invite_member)
 
 
 @member.command(example="member add m4 --peer-urls=https://10.0.0.4:2380 --learner")

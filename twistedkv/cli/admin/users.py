@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
+from twistedkv.cli.admin.register import invite_user
 from twistedkv.cli.arguments import exact_arguments, from_key_option, prefix_option
 from twistedkv.cli.command import Group
 from twistedkv.cli.failures import CommandError, Status
@@ -71,6 +72,8 @@ def auth_status() -> None:
 def user() -> None:
     """Manage users and their roles."""
 
+
+user.add_command(invite_user)
 
 _interactive_option = click.option(
     "--interactive/--no-interactive", default=True, help="Prompt for the password, or read it from standard input."

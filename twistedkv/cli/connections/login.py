@@ -9,6 +9,7 @@ import click
 
 from twistedkv.cli.admin.certs import load_certificates, subject_text
 from twistedkv.cli.command import Command, Group, settings
+from twistedkv.cli.connections.invited import accept, invitation_in
 from twistedkv.cli.connections.target import (
     LOCAL,
     Profile,
@@ -31,19 +32,28 @@ from twistedkv.reactor import Reactor
 
 
 @click.command(cls=Command)
-@click.argument("urls", metavar="URL", nargs=-1, required=True)
+@click.argument("urls", metavar="TOKEN|URL...", nargs=-1, required=True, envvar="TWISTEDKVCTL_INVITATION")
+@click.option(
+    "--directory", type=click.Path(file_okay=False), help="With a token: the directory for the key and certificates."
+)
 @click.option("--password-command", metavar="COMMAND", default="", help="Command that prints the password.")
-def login(urls: tuple[str, ...], password_command: str) -> None:
+def login(urls: tuple[str, ...], directory: str | None, password_command: str) -> None:
     """Save a connection and make it the default.
 
-    Connects to the cluster, and prompts for missing certificates and credentials unless options such as --cacert and
-    --user specify them. The connection is saved under the host name, or under --profile.
+    With the token from `tkv user invite`, creates a key, gets a certificate for it, and saves the connection under the
+    user's name, or under --profile. The certificate is renewed automatically. The token can also be in a file whose
+    name has a slash, or in the variable TWISTEDKVCTL_INVITATION.
+
+    With URLs, connects to the cluster, and prompts for missing certificates and credentials unless options such as
+    --cacert and --user specify them. The connection is saved under the host name, or under --profile.
 
     The file with the saved connections is readable only by you. It contains the password, unless you use
     --password-command.
 
     \b
     Examples:
+      tkv login tkv1CgRzaG9w...
+      tkv login ./invitation.txt --directory=/etc/shop/kv
       tkv login https://db1.example.com:2379
       tkv login https://db1:2379 https://db2:2379 --profile=prod --cacert=ca.crt
       tkv login https://db1:2379 --user=root --password-command='pass show etcd'
@@ -52,18 +62,24 @@ def login(urls: tuple[str, ...], password_command: str) -> None:
     chosen = settings()
     chosen.is_complete = True  # do not apply the current profile
     with as_command_error(ValueError, status=Status.BAD_ARGUMENTS):
-        first = Endpoint.parse(urls[0])
-    name = chosen.profile or first.host
+        invitation = invitation_in(urls)
+        name = chosen.profile or (invitation.name if invitation else Endpoint.parse(urls[0]).host)
     if name == LOCAL:
         raise CommandError(f"{LOCAL!r} is reserved for the member on this machine; use another --profile")
     profiles = load_profiles()
-    attempt = _Login(chosen, urls, password_command)
-    members = run_reactor(lambda: attempt.run(reactor), reactor)
-    profiles.saved[name] = attempt.profile()
+    if invitation:
+        profiles.saved[name] = run_reactor(lambda: accept(invitation, directory, reactor), reactor)
+        outcome = f"Logged in as {invitation.name}, with the files in {Path(profiles.saved[name].cert).parent}"
+    elif directory:
+        raise CommandError("--directory requires a token from `tkv user invite`", Status.BAD_ARGUMENTS)
+    else:
+        attempt = _Login(chosen, urls, password_command)
+        members = run_reactor(lambda: attempt.run(reactor), reactor)
+        profiles.saved[name] = attempt.profile()
+        outcome = f"Connected to a cluster of {f'{members} members' if members != 1 else 'one member'}"
     profiles.current = name
     save_profiles(profiles)
-    size = f"{members} members" if members != 1 else "one member"
-    click.echo(f"Connected to a cluster of {size}. Saved as profile {name}, which is now the default.")
+    click.echo(f"{outcome}. Saved as profile {name}, which is now the default.")
     _report_variables()
 
 

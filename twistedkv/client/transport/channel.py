@@ -17,6 +17,7 @@ from twistedkv.client.methods import API_VERSION
 from twistedkv.client.transport.clock import steady
 from twistedkv.client.transport.connection import GrpcClient, SecuringContext, connect
 from twistedkv.client.transport.endpoints import ConnectError, Endpoint, SettingNames
+from twistedkv.client.transport.renewal import Renewal
 from twistedkv.client.transport.retry import WRONG_SERVER, has_done_nothing
 from twistedkv.client.transport.stream import StreamingCall
 from twistedkv.errors import (
@@ -120,6 +121,7 @@ class Channel:
         self._links = [_ServerLink(self, endpoint) for endpoint in endpoints]
         self._current = 0  # index of the link in use
         self._closed = False
+        self.renewal = Renewal(self, tls or TLSConfig(), reactor)
 
     def only(self, endpoint: Endpoint, patient: bool = True) -> Channel:
         """A channel to one server with the same certificates and user. Close it separately, or use ``async with``."""
@@ -128,6 +130,7 @@ class Channel:
         single.endpoints = (endpoint,)
         single._links = [_ServerLink(single, endpoint)]
         single._current = 0
+        single.renewal = Renewal(single, TLSConfig(), self.reactor)
         return single
 
     async def unary(self, method: Method[Q, R], request: Q, timeout_s: float | None = None) -> R:
@@ -175,8 +178,19 @@ class Channel:
 
         return await self._try_all(begin, True, self.reactor.seconds() + self.timeout_s)
 
+    def reconnect(self) -> None:
+        """Make the next calls on new connections, with the files as they are now.
+
+        Calls in progress are completed. Then streams fail with UNAVAILABLE, so that watches and leases open new ones.
+        """
+        if isinstance(self.context, ClientContext):
+            self.context.refresh()
+        for link in self._links:
+            link.retire()
+
     async def close(self) -> None:
         """Close all connections. Calls in progress and later ones fail with CANCELLED."""
+        await self.renewal.stop()
         self._closed = True
         for link in self._links:
             await link.close()
@@ -308,6 +322,7 @@ class _ServerLink:
         self.client: GrpcClient | None = None
         self._attempt: Deferred[None] | None = None
         self._waiting: list[Deferred[GrpcClient]] = []
+        self._retired: list[GrpcClient] = []
 
     def connected(self) -> Deferred[GrpcClient]:
         """Fires with a connection; fails with :class:`ConnectError`. Calls at the same time share one attempt."""
@@ -330,9 +345,17 @@ class _ServerLink:
     async def close(self) -> None:
         if self._attempt is not None:
             self._attempt.cancel()
+        clients, self.client, self._retired = (*self._retired, self.client), None, []
+        for client in clients:
+            if client is not None:
+                await client.close()
+
+    def retire(self) -> None:
+        """Use the connection for no more calls."""
         client, self.client = self.client, None
+        self._retired = [each for each in (*self._retired, client) if each is not None and not each.is_lost]
         if client is not None:
-            await client.close()
+            client.close_when_answered()
 
     async def _connect(self) -> None:
         result: GrpcClient | Failure
@@ -340,6 +363,7 @@ class _ServerLink:
         try:
             result = self.client = await self._dial()
             result.keep_alive(*channel.pings_s)
+            channel.renewal.start()
             _log.debug("connected to {endpoint}", endpoint=self.endpoint)
         except Exception as error:
             result = Failure(ConnectError.of(self.endpoint, error, channel.setting_names))

@@ -16,7 +16,7 @@ from zope.interface import implementer
 
 from twistedkv.client.transport.endpoints import Endpoint
 from twistedkv.errors import Code, RPCError
-from twistedkv.protocols.grpc.client import ClientStream, GrpcClientConnection, Metadata, OnEnd, OnMessage
+from twistedkv.protocols.grpc.client import ClientStream, GrpcClientConnection, Metadata, OnEnd, OnMessage, UnaryCall
 from twistedkv.protocols.sockets.writebatch import WriteBatch
 from twistedkv.protocols.tls.layer import ClientContext, open_connection
 
@@ -25,6 +25,7 @@ if TYPE_CHECKING:
 
 CONNECT_TIMEOUT_S: Final = 10.0
 CALL_TIMEOUT_S: Final = 10.0
+_CLOSING_CHECK_S: Final = 0.1
 
 
 @implementer(IPushProducer)
@@ -49,6 +50,7 @@ class GrpcClient(protocol.Protocol):
         self._closed: Deferred[None] = Deferred()  # fires after all calls have failed
         self._last_data_s = 0.0  # when the server last sent anything
         self._next_check: IDelayedCall | None = None  # of keep_alive()
+        self._closing: IDelayedCall | None = None  # of close_when_answered()
 
     @property
     def accepts_calls(self) -> bool:
@@ -97,6 +99,13 @@ class GrpcClient(protocol.Protocol):
             self._end()
         return self.when_lost()
 
+    def close_when_answered(self) -> None:
+        """Close the connection as soon as no unary call is in progress. Make no more calls on it."""
+        if any(isinstance(each, UnaryCall) for each in self._grpc.streams.values()):
+            self._closing = self._reactor.callLater(_CLOSING_CHECK_S, self.close_when_answered)
+        elif not self.is_lost:
+            self.close()
+
     def when_lost(self) -> Deferred[None]:
         """Fires when the connection is closed or lost."""
         waiting: Deferred[None] = Deferred()
@@ -144,8 +153,9 @@ class GrpcClient(protocol.Protocol):
     def connectionLost(self, reason: Failure = protocol.connectionDone) -> None:
         self.is_lost = True
         self.lost_reason = reason.value
-        if self._next_check is not None and self._next_check.active():
-            self._next_check.cancel()
+        for timer in (self._next_check, self._closing):
+            if timer is not None and timer.active():
+                timer.cancel()
         with self._write_batch:
             self._grpc.lost()
         self._closed.callback(None)

@@ -168,7 +168,8 @@ class ConnectError(KVError):
         if isinstance(error, tcp.ConnectError):
             return cls(endpoint, error.args[1] if len(error.args) > 1 else str(error))
         if endpoint.secure:
-            reason = "the server closed the connection; if it does not use TLS, use http://; otherwise see its log"
+            reason = "the server closed the connection; it may have revoked the client certificate, which its log says"
+            reason += "; if it does not use TLS, use http://"
             return cls(endpoint, reason, missing="http")
         reason = "the server closed the connection; if it uses TLS, use https://"
         return cls(endpoint, reason, permanent=True, missing="https")

@@ -126,6 +126,7 @@ class DirectTransport(Protocol):
 
     negotiatedProtocol: bytes | None = None  # from ALPN
     common_name: str | None = None  # from the peer's verified certificate
+    certificate = b""  # that certificate, in DER
     lacks_certificate = False  # the port requests certificates, but the client has none
     secure = False
     transport: Any  # a TCP transport; it is also an IConsumer, which Twisted's annotation lacks

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
     from cryptography import x509
+    from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKeyTypes
 
 _PEM_CRL: Final = re.compile(rb"-----BEGIN X509 CRL-----.+?-----END X509 CRL-----", re.DOTALL)
 
@@ -29,9 +30,17 @@ class CertificateRules:
         common_names: one of them must be its common name; empty allows all.
         hosts: it must be valid for one of them, a name or an IP address; empty allows all.
         revoked: serial numbers.
+        revoked_keys: see :func:`key_id`.
     """
 
-    def __init__(self, common_names: Sequence[str], hosts: Sequence[str], revoked: Container[int]) -> None:
+    def __init__(
+        self,
+        common_names: Sequence[str],
+        hosts: Sequence[str],
+        revoked: Container[int],
+        revoked_keys: Container[str] = (),
+    ) -> None:
+        self._revoked_keys = revoked_keys
         self._common_names = common_names
         self._hosts = hosts
         self._revoked = revoked
@@ -46,6 +55,8 @@ class CertificateRules:
         for each in chain:
             if each.serial_number in self._revoked:
                 return f"the certificate {each.serial_number:x} was revoked"
+        if chain and self._revoked_keys and key_id(chain[0].public_key()) in self._revoked_keys:
+            return f"the certificate of {common_name(chain[0])!r} was revoked"
         if not (self._common_names or self._hosts):
             return ""
         if not chain:
@@ -168,6 +179,15 @@ def common_name(certificate: x509.Certificate) -> str | None:
 
     names = certificate.subject.get_attributes_for_oid(NameOID.COMMON_NAME)
     return str(names[-1].value) if names else None
+
+
+def key_id(key: CertificatePublicKeyTypes) -> str:
+    """The first half of the SHA-256 of a public key, in hexadecimal."""
+    from hashlib import sha256
+
+    from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
+
+    return sha256(key.public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)).hexdigest()[:32]
 
 
 def alternative_names(certificate: x509.Certificate) -> tuple[list[IPv4Address | IPv6Address], list[str]]:

@@ -39,6 +39,7 @@ class TLSConfig:
     max_version: ssl.TLSVersion = ssl.TLSVersion.MAXIMUM_SUPPORTED
     checks_origin: bool = False  # peers must connect from an address that their certificate names
     admits_browsers: bool = False  # clients without a certificate are accepted; what they may do is checked later
+    revoked_file: str = ""  # has the IDs of revoked keys, one on each line; need not exist
 
     @property
     def requires_client_certificate(self) -> bool:
@@ -101,13 +102,23 @@ def _new_context(protocol: int, config: TLSConfig) -> CheckedContext:
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     if config.ciphers:
         context.set_ciphers(config.ciphers)
-    if config.crl_file or config.allowed_common_names or config.allowed_hosts:
+    keys = _revoked_keys(config.revoked_file)
+    if config.crl_file or config.allowed_common_names or config.allowed_hosts or keys:
         try:
             revoked = read_crl(config.crl_file) if config.crl_file else frozenset()
         except (OSError, ValueError) as error:
             raise CertificateError(f"revocation list {config.crl_file}: {error}") from error
-        context.rules = CertificateRules(config.allowed_common_names, config.allowed_hosts, revoked)
+        context.rules = CertificateRules(config.allowed_common_names, config.allowed_hosts, revoked, keys)
     return context
+
+
+def _revoked_keys(name: str) -> frozenset[str]:
+    try:
+        return frozenset(Path(name).read_text("latin-1").split() if name else ())
+    except FileNotFoundError:
+        return frozenset()
+    except OSError as error:
+        raise CertificateError(f"revoked keys {name}: {error}") from error
 
 
 def _load_pair(context: ssl.SSLContext, config: TLSConfig) -> None:

@@ -11,6 +11,7 @@ import ssl
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import partial
+from math import inf
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
 
@@ -60,7 +61,7 @@ class ReloadingContext(Generic[Context]):
         self.config = config
         self._clock = clock
         self._build = build
-        names = (config.cert_file, config.key_file, config.trusted_ca_file, config.crl_file)
+        names = (config.cert_file, config.key_file, config.trusted_ca_file, config.crl_file, config.revoked_file)
         self._files = [name for name in names if name]
         self._context: Context | None = None
         self._certificates: dict[str, bytes] = {}
@@ -84,6 +85,10 @@ class ReloadingContext(Generic[Context]):
             return self._context
         self._checked_s = now_s
         return self._context
+
+    def refresh(self) -> None:
+        """Make the next connection check the files, because this process has just changed them."""
+        self._checked_s = -inf
 
     def certificates(self) -> Mapping[str, bytes]:
         """The files with certificates, by name, with the content that new connections use.
@@ -117,7 +122,7 @@ class ReloadingContext(Generic[Context]):
                 self._reported = stamps
         else:
             self._loaded = stamps
-            _log.info("reloaded certificates: {files}", files=", ".join(self._files))
+            _log.info("reloaded certificates: {files}", files=", ".join(filter(os.path.exists, self._files)))
 
     def _stamps(self) -> list[object]:
         return [_stamp(name) for name in self._files]
@@ -271,7 +276,8 @@ class TLSTransport(DirectTransport):
         alpn = tls.selected_alpn_protocol()
         self.negotiatedProtocol = None if alpn is None else alpn.encode()
         self.common_name = self._name_of_peer()
-        self.lacks_certificate = tls.context.verify_mode is ssl.CERT_OPTIONAL and self.getPeerCertificate() is None
+        self.certificate = tls.getpeercert(binary_form=True) or b""
+        self.lacks_certificate = tls.context.verify_mode is ssl.CERT_OPTIONAL and not self.certificate
         self._connect_inner()
         if self._incoming.pending and self._state is OPEN:  # inner may have closed the connection
             self.dataReceived(b"")  # reads what came with the end of the handshake

@@ -18,8 +18,9 @@ from twisted.internet.defer import CancelledError, Deferred, FirstError, gatherR
 from twisted.internet.interfaces import IResolver
 from twisted.logger import Logger
 
+from twistedkv.config.invitations import Joined
 from twistedkv.config.options import ClusterState, Config
-from twistedkv.config.urls import Url
+from twistedkv.config.urls import InitialCluster, Url, parse_url
 from twistedkv.pb.etcdserver_pb2 import Metadata
 from twistedkv.protocols.peer.client import Dialler, PersistentConnection, UrlPicker
 from twistedkv.protocols.peer.identity import MEMBERS_PATH, VERSION_PATH, get_request, parse_id
@@ -87,6 +88,8 @@ async def found_or_join(
 
         cluster = await discover_members(config, resolver or system_resolver(reactor))
         _log.info("discovered the members {cluster} from {domain}", domain=config.discovery_srv, cluster=str(cluster))
+    if config.join and (record := Joined.read(config.data_dir)):
+        return await _join_invited(config, Dialler(reactor, client_tls), record)
     check_named(cluster, config.name)
     others = partial(_survey, Dialler(reactor, client_tls), other_urls(cluster, config.name))
     if config.initial_cluster_state is ClusterState.EXISTING:
@@ -107,6 +110,25 @@ async def found_or_join(
     founding = new_cluster(cluster, config.name, token)
     check_not_started(founding.member_id, await others(everything=False))
     return founding
+
+
+async def _join_invited(config: Config, dialler: Dialler, record: Joined) -> Founding:
+    """Join the cluster that has added this member for its invitation. Others may have joined or left since then."""
+    own = config.initial_advertise_peer_urls
+    answers = await _survey(dialler, [parse_url(url) for url in record.peer_urls], everything=True)
+    if not answers:
+        raise BootstrapError(
+            f"no member answers at {', '.join(record.peer_urls)}; start this member again when one does"
+        )
+    for answer in answers:
+        if any(set(each.peer_urls) == set(map(str, own)) for each in answer.members):
+            others = {f"{each.id:x}": tuple(map(parse_url, each.peer_urls)) for each in answer.members}
+            cluster = InitialCluster({name: urls for name, urls in others.items() if set(urls) != set(own)})
+            return joined(InitialCluster(cluster | {config.name: own}), config.name, answers)
+    raise BootstrapError(
+        f"the cluster has no member at {','.join(map(str, own))}: use the options of the first attempt, or remove "
+        f"{config.data_dir} and get a new invitation"
+    )
 
 
 def create_wal(location: WALLocation, founding: Founding, begin: SnapshotMeta | None = None) -> None:

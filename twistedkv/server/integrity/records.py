@@ -24,6 +24,7 @@ from twistedkv.state.auth.store import ENABLED, REVISION
 from twistedkv.state.cluster.downgrade import Downgrade
 from twistedkv.state.cluster.levels import OWN_LEVEL
 from twistedkv.state.cluster.members import MemberInfo, Membership
+from twistedkv.state.cluster.register import Register
 from twistedkv.state.lease import record_key
 from twistedkv.state.v2.records import META_DIRECTORY_INDEX, load_or_create
 from twistedkv.storage.backend import MAX_MAIN, Bucket
@@ -149,6 +150,8 @@ def _decode_cluster(key: bytes, value: bytes) -> None:
         int(value)
     elif key == CLUSTER_VERSION:
         value.decode()
+    else:
+        Register({key: value})
 
 
 DECODERS: Final[Mapping[Bucket, Callable[[bytes, bytes], object]]] = {  # each raises an error for a damaged record

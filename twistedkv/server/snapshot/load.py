@@ -11,6 +11,8 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import IO
 
+from google.protobuf.message import DecodeError
+
 from twistedkv.config.options import Config
 from twistedkv.raft.messages import Snapshot
 from twistedkv.server.etcdfiles.database import EtcdFile, SnapshotDamagedError
@@ -22,6 +24,7 @@ from twistedkv.state.auth.store import AuthStore
 from twistedkv.state.cluster.downgrade import Downgrade
 from twistedkv.state.cluster.levels import FIRST_LEVEL, check_known
 from twistedkv.state.cluster.members import Membership
+from twistedkv.state.cluster.register import Register
 from twistedkv.state.lease import Lessor, load_leases, min_ttl_s
 from twistedkv.state.v2.records import META_DIRECTORY_INDEX, load_or_create
 from twistedkv.storage.backend import Backend, BackendError, Batch, Bucket, TimedBackend
@@ -51,7 +54,8 @@ def load_state(backend: Backend, config: Config, keys: Store | None = None) -> L
     last_time = backend.last_time() if isinstance(backend, TimedBackend) else None
     try:
         directory = load_or_create(nodes, events, meta.get(META_DIRECTORY_INDEX), membership, version)
-    except ValueError as error:
+        register = Register(cluster)
+    except (ValueError, DecodeError) as error:
         raise BackendError(f"the database is damaged: {error}") from error
     return Loaded(
         store,
@@ -65,6 +69,7 @@ def load_state(backend: Backend, config: Config, keys: Store | None = None) -> L
             store.record, *(backend.records(each) for each in (Bucket.AUTH, Bucket.AUTH_USERS, Bucket.AUTH_ROLES))
         ),
         check_known(int(cluster.get(FEATURE_LEVEL, b"%d" % FIRST_LEVEL))),
+        register,
         meta,
         last_time.second if last_time else 0,
     )

@@ -42,7 +42,7 @@ from twistedkv.server.tasks.periodic import PeriodicTask
 from twistedkv.state.apply import Applier
 from twistedkv.state.auth.caller import header_of
 from twistedkv.state.cluster.downgrade import Downgrade
-from twistedkv.state.cluster.levels import FIRST_LEVEL, OWN_LEVEL, level_entry
+from twistedkv.state.cluster.levels import AUTOMATIC_LEVEL, FIRST_LEVEL, OWN_LEVEL, level_entry
 from twistedkv.state.cluster.versions import MIN_CLUSTER_VERSION, NEW_CLUSTER_VERSION, SERVER_VERSION, major_minor
 
 INTERVAL_S: Final = 5.0  # etcd server.go, monitorVersionInterval; embed/config.go, DefaultDowngradeCheckTime
@@ -163,7 +163,7 @@ class ClusterVersion(PeriodicTask):
             member_id: self._levels.get(member_id, FIRST_LEVEL) if reported is None else reported.feature_level
             for member_id, reported in versions.items()
         }
-        return min(OWN_LEVEL, *self._levels.values())
+        return min(AUTOMATIC_LEVEL, *self._levels.values())
 
     def _warn_of_newer(self, versions: Mapping[int, Versions | None]) -> None:
         ours = major_minor(SERVER_VERSION)

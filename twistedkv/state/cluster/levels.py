@@ -25,9 +25,13 @@ from twistedkv.pb.rpc_pb2 import RangeRequest
 
 FIRST_LEVEL: Final = 1
 RANGES_CHECKED_BY_ALL: Final = 2  # see twistedkv.state.oldreads
+CERTIFICATE_REGISTER: Final = 3  # see twistedkv.state.cluster.register
 
-OWN_LEVEL: Final = RANGES_CHECKED_BY_ALL
+OWN_LEVEL: Final = CERTIFICATE_REGISTER
 """The highest level that this release supports."""
+
+AUTOMATIC_LEVEL: Final = RANGES_CHECKED_BY_ALL
+"""The highest level that a cluster reaches by itself. Until it uses the register, earlier releases can come back."""
 
 SERIES_FORMAT: Final = re.compile("[0-9a-f]{16}")
 

@@ -109,19 +109,19 @@ class EnsureCertificatesTests(SynchronousTestCase):
         """Valid certificates are kept."""
         self.ensure()
         before = self.content()
-        self.later(300)
+        self.later(243)
         self.ensure()
         self.assertEqual(self.content(), before)
 
     def test_leaves_are_renewed_in_time(self) -> None:
-        """A certificate that expires within 30 days is renewed by the same CA."""
+        """Soon after two thirds of its life, a certificate is renewed by the same CA, for the same key."""
         self.ensure()
         before = self.content()
-        self.later(336)
+        self.later(262)
         made = self.ensure()
         after = self.content()
         changed = {name for name, content in after.items() if content != before[name]}
-        self.assertEqual(changed, {f"{n}.{k}" for n in ("server", "peer", "client") for k in ("crt", "key")})
+        self.assertEqual(changed, {"server.crt", "peer.crt", "client.crt"})
         self.assertGreater(load(made.server).not_valid_after_utc, self.now + datetime.timedelta(days=360))
 
     def test_clock_was_ahead(self) -> None:

@@ -12,7 +12,7 @@ from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.server.tasks.background import BackgroundTasks
 from twistedkv.server.tasks.clusterversion import INTERVAL_S, Versions, decide, is_over
 from twistedkv.state.cluster.downgrade import Downgrade
-from twistedkv.state.cluster.levels import OWN_LEVEL
+from twistedkv.state.cluster.levels import AUTOMATIC_LEVEL, OWN_LEVEL
 from twistedkv.state.cluster.members import MemberInfo
 
 ME, B, C = 0xA, 0xB, 0xC
@@ -114,7 +114,7 @@ class ClusterVersionTests(PlayedCase):
         self.assertEqual(self.current, "")
         self.lead()
         self.assertEqual(self.current, "3.5.0")
-        self.assertEqual(self.applier.feature_level, OWN_LEVEL)
+        self.assertEqual(self.applier.feature_level, AUTOMATIC_LEVEL)
         self.clock.advance(INTERVAL_S)
         self.assertEqual(len(self.proposed()), 2)
 

@@ -11,7 +11,7 @@ from twistedkv.pb.rpc_pb2 import CompactionRequest, PutRequest, RangeRequest, Re
 from twistedkv.server.tasks.background import BackgroundTasks
 from twistedkv.server.tasks.clusterversion import INTERVAL_S
 from twistedkv.state.cluster import levels
-from twistedkv.state.cluster.levels import OWN_LEVEL, NewerClusterError, level_entry
+from twistedkv.state.cluster.levels import AUTOMATIC_LEVEL, OWN_LEVEL, NewerClusterError, level_entry
 
 OLD = 3
 
@@ -70,7 +70,7 @@ class MixedReleaseTests(WiredCase):
         self.assertEqual({each.member.state.applier.store.revision for each in self.running()}, {5})
         self.wires.change_version = lambda member, answer: answer
         self.restart(self.stations[OLD])
-        self.until(lambda: self.levels() == {OWN_LEVEL})
+        self.until(lambda: self.levels() == {AUTOMATIC_LEVEL})
         self.write_as_etcd()
         self.assertEqual({each.member.state.applier.store.revision for each in self.running()}, {5})
 
@@ -78,7 +78,7 @@ class MixedReleaseTests(WiredCase):
         """Members that replay the log use the same rules as before, and a new leader does not lower the level."""
         self.write_as_etcd()
         self.wires.change_version = lambda member, answer: answer
-        self.until(lambda: self.levels() == {OWN_LEVEL})
+        self.until(lambda: self.levels() == {AUTOMATIC_LEVEL})
         self.write_as_etcd()
         self.wires.change_version = lambda member, answer: as_first_release(answer)
         for station in list(self.stations.values()):
@@ -86,7 +86,7 @@ class MixedReleaseTests(WiredCase):
             self.leader()
             self.run_for(INTERVAL_S)
         self.assert_equal_states()
-        self.assertEqual(self.levels(), {OWN_LEVEL})
+        self.assertEqual(self.levels(), {AUTOMATIC_LEVEL})
         self.assertEqual({each.member.state.applier.store.revision for each in self.running()}, {5})
 
     def test_a_member_that_is_down(self) -> None:
@@ -97,12 +97,12 @@ class MixedReleaseTests(WiredCase):
         self.tasks.pop(absent.member_id).stopService()
         self.crash(absent)
         self.wires.change_version = lambda member, answer: answer
-        self.until(lambda: self.levels() == {OWN_LEVEL})
+        self.until(lambda: self.levels() == {AUTOMATIC_LEVEL})
         for _ in range(50):
             self.done(leader.put(b"k"))
         self.start(absent)
         self.assertEqual(absent.member.state.applier.feature_level, 1)
-        self.until(lambda: self.levels() == {OWN_LEVEL})
+        self.until(lambda: self.levels() == {AUTOMATIC_LEVEL})
         self.assert_equal_states()
         self.assertEqual(self.wires.snapshots, [(absent.member_id, True)])
 

@@ -1,0 +1,407 @@
+"""Keeps a member's certificates in step with the cluster's register, and the register in step with the member.
+
+Each member has the CA's key, which it fetches from another member's peer port. So it renews its own certificates, also
+after they have expired, and answers clients without asking anybody. SECURITY.md has the reasons.
+
+The register is begun by the first command that needs it, or when the CA is due. Until then earlier releases can join.
+"""
+
+from __future__ import annotations
+
+import json
+import secrets
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from datetime import UTC, datetime, timedelta
+from typing import Any, Final
+
+from cryptography import x509
+from twisted.internet.defer import CancelledError, Deferred, DeferredLock, succeed
+from twisted.logger import Logger
+
+from twistedkv.app.pki.authority import issuers_among, read_keys
+from twistedkv.app.pki.options import why_not_managed
+from twistedkv.app.pki.ownfiles import OwnFiles, signer_of
+from twistedkv.app.pki.rotation import authorities_of, name_of, next_stage
+from twistedkv.app.pki.signing import BACKDATE, Issuer, is_due
+from twistedkv.errors import Code, KVError, RPCError
+from twistedkv.pb.certificates_pb2 import CLIENTS, STEADY, TRUSTING, Authority, Issued, Progress, Record, Stage
+from twistedkv.protocols.http import ERROR_TEXT, JSON, PAGE_NOT_FOUND, Answer
+from twistedkv.protocols.tls.certificates import common_name, key_id
+from twistedkv.protocols.tls.issued import CA_NAME, DER, PEER_NAME, SERVER_NAME, key_pem
+from twistedkv.protocols.tls.layer import ReloadingContext
+from twistedkv.server.member import Member
+from twistedkv.server.peersite import PeerRequest, PeerSite
+from twistedkv.server.repeatederror import RepeatedError
+from twistedkv.server.tasks.clusterversion import propose_level
+from twistedkv.server.tasks.periodic import PeriodicTask
+from twistedkv.state.auth.caller import header_of
+from twistedkv.state.cluster.levels import CERTIFICATE_REGISTER
+from twistedkv.state.cluster.members import MemberInfo
+from twistedkv.state.cluster.register import RegisterChangedError
+
+STATUS_PATH: Final = "/twistedkv/certificates"  # on the peer port
+KEYS_PATH: Final = "/twistedkv/certificates/keys"
+
+INTERVAL_S: Final = 0.5  # with the 2 s of protocols/tls/revocation.py, how long a revoked client can stay
+_DATES_S: Final = 3600  # how often dates are checked, by the wall clock, which may jump
+_STAGE_S: Final = 2  # the same while the CA is replaced, which also depends on who is connected
+_MAX_SEEN: Final = 10_000  # certificates that wait to be recorded
+_MAX_RECORDS: Final = 200  # in one entry
+_FORGET_S: Final = 30 * 86_400  # after a certificate has expired. Revoked keys stay, because they could get a new one.
+_USES: Final[dict[str | None, Issued.Use]] = {SERVER_NAME: Issued.SERVER, PEER_NAME: Issued.PEER}
+
+_log = Logger()
+
+
+def refusal(text: str) -> RPCError:
+    """The error for a command that cannot be carried out as things are."""
+    return RPCError(Code.FAILED_PRECONDITION, f"twistedkv: {text}")
+
+
+def described(certificate: x509.Certificate, member: MemberInfo | None = None) -> Issued:
+    """A certificate as the register has it."""
+    name = common_name(certificate)
+    issuers = certificate.issuer.get_attributes_for_oid(x509.NameOID.COMMON_NAME)
+    return Issued(
+        key=key_id(certificate.public_key()),
+        name=member.name if member else name,
+        use=_USES.get(name, Issued.CLIENT),
+        issuer=str(issuers[-1].value) if issuers else "",
+        expires=int(certificate.not_valid_after_utc.timestamp()),
+        member=member.id if member else 0,
+    )
+
+
+class Keeper(PeriodicTask):
+    """Start it when the member has caught up with the log; an older register could name a CA that was dropped.
+
+    Args:
+        contexts: read the member's files.
+        connected_clients: returns the certificates of the open connections, in DER.
+        share: copies the CA to the database of a standby.
+    """
+
+    def __init__(
+        self,
+        member: Member,
+        contexts: Sequence[ReloadingContext[Any]],
+        connected_clients: Callable[[], Iterable[bytes]],
+        share: Callable[[], Awaitable[None]],
+    ) -> None:
+        super().__init__(member.reactor, INTERVAL_S)
+        self.register = member.state.applier.register
+        self.files = OwnFiles(member.config)
+        self._member = member
+        self._cluster = member.cluster
+        self._contexts = contexts
+        self._connected_clients = connected_clients
+        self._share = share
+        self._obstacle = why_not_managed(member.config)
+        self._seen: dict[bytes, None] = {}  # certificates of clients, not recorded yet
+        self._known: set[bytes] = set()  # those that need no record
+        self._revoked = 0  # number of keys in the file
+        self._done: object = None  # the situation at the last step that left nothing to do
+        self._reported: object = None  # the progress that was last reported
+        self._lock = DeferredLock()
+        self._stepping: Deferred[None] = succeed(None)
+        self._error = RepeatedError()
+
+    def serve(self, site: PeerSite) -> None:
+        """Answer the other members."""
+        site.add("GET", STATUS_PATH, self._answer_status)
+        site.add("GET", KEYS_PATH, self._answer_keys)
+
+    def startService(self) -> Deferred[None]:  # type: ignore[override]
+        """The Deferred fires when the files are current, so that no revoked client is let in."""
+        if self._obstacle and self.register.authority.certificates:
+            _log.warn("this member does not follow the cluster's CA, because {reason}", reason=self._obstacle)
+        super().startService()
+        self.check()
+        return self._stepping
+
+    def stopService(self) -> None:
+        """Stop, without waiting for the other members."""
+        super().stopService()
+        self._stepping.cancel()
+
+    def saw(self, certificate: bytes) -> None:
+        """A client has connected with this certificate, in DER. That is how the register learns what is in use."""
+        if certificate and certificate not in self._known and len(self._seen) < _MAX_SEEN and not self._obstacle:
+            self._seen[certificate] = None
+
+    def check(self) -> None:
+        """Do what is due. Revocations do not wait for an earlier step, which may wait for other members."""
+        if self._revoked != len(self.register.revoked):
+            self.files.revoke(self.register.revoked)
+            self._revoked = len(self.register.revoked)
+            self._refresh()
+        has_work = self._done != self._situation() or (self._seen and self._reported)
+        if has_work and not (self._obstacle or self._lock.locked):
+            self._stepping = Deferred.fromCoroutine(self._try_step())
+
+    # --- for the service ----------------------------------------------------------------------------------------------
+
+    @property
+    def now(self) -> datetime:
+        """The time of day."""
+        return datetime.fromtimestamp(self._member.host.wall_s(), UTC)
+
+    @property
+    def is_managed(self) -> bool:
+        """Whether this member follows the register. After a restore, the register may be about another CA."""
+        authorities = authorities_of(self.register.authority)
+        return bool(authorities) and not self._obstacle and authorities[0] in self.files.authorities()
+
+    @property
+    def connected(self) -> set[int]:
+        """The IDs of this member and those that it is connected to."""
+        me, peers = self._cluster.member_id, self._cluster.peers
+        return {each for each in self._cluster.membership.members if each == me or peers.active_since(each) is not None}
+
+    def check_applies(self) -> None:
+        """Raise an error with the reason if this member's certificates are not its cluster's to manage."""
+        if obstacle := self._why_not():
+            raise refusal(f"this member cannot manage certificates, because {obstacle}; see docs/certificates.md")
+
+    def authorities(self) -> list[x509.Certificate]:
+        """The CAs that clients have to trust."""
+        return authorities_of(self.register.authority) if self.is_managed else self.files.authorities()
+
+    def issuer(self, *, for_client: bool) -> Issuer:
+        """The CA that signs now."""
+        stage = self.register.authority.stage if self.is_managed else STEADY
+        if issuer := self.files.issuer(signer_of(self.authorities(), stage, for_client=for_client)):
+            return issuer
+        if self.is_managed:
+            raise RPCError(Code.UNAVAILABLE, "twistedkv: this member has not got the CA's key yet")
+        raise refusal("this member does not have the CA's key; give it to the cluster with `tkv certs adopt DIRECTORY`")
+
+    def unrecorded(self) -> list[Issued]:
+        """The certificates of this member and its clients that are later than what the register has."""
+        me, newest = self._cluster.membership.members.get(self._cluster.member_id), self.authorities()[-1]
+        clients = {each: described(x509.load_der_x509_certificate(each)) for each in list(self._seen)[:_MAX_RECORDS]}
+        found: dict[str, Issued] = {}
+        for own in (described(each, me) for each in self.files.certificates()):
+            known = self.register.issued(own.key)
+            if known is None or (not known.is_revoked and known != own and not self._is_shared(known)):
+                found[own.key] = own
+
+        def age(issued: Issued) -> tuple[bool, int]:
+            return issued.issuer == common_name(newest), issued.expires
+
+        for content, issued in clients.items():
+            known = found.get(issued.key) or self.register.issued(issued.key)
+            is_news = known is None or (not (known.is_revoked or known.member) and age(issued) > age(known))
+            if is_news and issued.issuer.startswith(CA_NAME):
+                found[issued.key] = issued
+            elif issued.key not in found:
+                del self._seen[content]
+                self._known.add(content)
+        return list(found.values())
+
+    async def begin(self, key: bytes = b"") -> None:
+        """Begin the register unless that was done, and bring this member up to date with it.
+
+        Args:
+            key: the CA's, in PEM, if this member lacks it.
+        """
+        await self._member.requests.reads.until_readable()
+        self.check_applies()
+        await self._lock.run(self._begin, key)
+        await self._try_step()
+
+    async def check_members(self, members: Iterable[MemberInfo]) -> bool:
+        """Whether these members have the CA's key. Raises an error with the reason if one cannot use the register."""
+        own, have_keys = key_id(self.files.authorities()[0].public_key()), True
+        for member in members:
+            if member.id == self._cluster.member_id:
+                continue
+            try:
+                reply = await self._cluster.peers.ask(member.id, "GET", STATUS_PATH)
+            except CancelledError:
+                raise
+            except Exception as error:  # any network error
+                raise refusal(f"{name_of(member)} does not answer; start it or remove it") from error
+            status = (
+                json.loads(reply.body) if reply.status == 200 else {"obstacle": "it runs etcd or an earlier release"}
+            )
+            if obstacle := status["obstacle"] or ("" if own in status["authorities"] else "it has another CA"):
+                raise refusal(
+                    f"{name_of(member)} cannot manage certificates, because {obstacle}; see docs/certificates.md"
+                )
+            have_keys &= bool(status["has_key"])
+        return have_keys
+
+    async def rotate(self) -> None:
+        """Create the next CA, unless one is being replaced."""
+        await self._lock.run(lambda: self._create_authority() if self.register.authority.stage == STEADY else None)
+
+    def propose(self, records: Iterable[Record]) -> Deferred[bytes]:
+        """Change the register. Fails with RegisterChangedError if one of the records is changed first."""
+        entry = self.register.entry(records)
+        entry.MergeFromString(header_of(self._member.state.applier.auth.member))
+        return self._member.requests.proposer.propose_request(entry)
+
+    # --- steps --------------------------------------------------------------------------------------------------------
+
+    def _situation(self) -> object:
+        period_s = _STAGE_S if self.register.authority.stage else _DATES_S
+        return self.register.changes, self._member.host.wall_s() // period_s, self._member.is_leader
+
+    async def _try_step(self) -> None:
+        try:
+            await self._lock.run(self._step)
+            self._error.clear()
+        except (CancelledError, RegisterChangedError):
+            pass
+        except Exception as error:  # of the disk, the database or the other members
+            if self.running and self._error.is_new(error):
+                _log.warn("cannot update the certificates, will retry: {error}", error=error)
+
+    async def _step(self) -> None:
+        situation = self._situation()
+        if self.is_managed:
+            await self._follow()
+            if self._member.is_leader:
+                await self._lead()
+        else:
+            self.files.renew(self.now)
+            self._refresh()
+            await self._begin_if_due()
+        self._done = situation
+
+    async def _follow(self) -> None:
+        """Change the files as the register says, and report that."""
+        me, stage = self._cluster.member_id, self.register.authority.stage
+        authorities = authorities_of(self.register.authority)
+        has_keys = await self._fetch_keys(authorities)
+        self.files.follow(authorities, stage, self.now)
+        self.files.renew(self.now)
+        self._refresh()
+        if not has_keys:
+            if self._member.is_leader and stage == TRUSTING and self.files.issuer(authorities[0]):
+                return await self._create_authority()  # its creator is gone, and nothing was signed with it yet
+            raise refusal("no other member has sent the CA's key yet")
+        newest = authorities[-1]
+        if self._reported != authorities:
+            await self._share()
+            self._reported = authorities
+        progress = Progress(
+            member=me,
+            authority=key_id(newest.public_key()),
+            stage=stage,
+            keys=[key_id(each.public_key()) for each in self.files.certificates()],
+            connected=self._connected_by_old(newest) if stage == CLIENTS else (),
+        )
+        records = [Record(issued=each) for each in self.unrecorded()]
+        if progress != self.register.progress(me):
+            records.append(Record(progress=progress))
+        if records and me in self._cluster.membership.members:
+            await self.propose(records)
+
+    async def _lead(self) -> None:
+        """Advance the replacement of the CA, begin one if it is due, and forget what has expired."""
+        register, now = self.register, self.now
+        if register.authority.stage == STEADY and is_due(authorities_of(register.authority)[0], now):
+            await self._create_authority()
+        if records := next_stage(register, self._cluster.membership.listed(), self.connected, now):
+            await self.propose(records)
+            _log.info("the replacement of the CA is in stage {stage}", stage=Stage.Name(records[0].authority.stage))
+        old = [each for each in register.all_issued() if each.expires < now.timestamp() - _FORGET_S]
+        if forgotten := [each for each in old if not (each.is_revoked or self._is_shared(each))][:_MAX_RECORDS]:
+            await self.propose(Record(issued=each, is_deleted=True) for each in forgotten)
+
+    async def _begin_if_due(self) -> None:
+        """Begin the register to replace a CA that is due, unless its key was kept away from a member."""
+        if self._member.is_leader and not self._why_not():
+            authority = self.files.authorities()[0]
+            if is_due(authority, self.now) and self.files.issuer(authority):
+                try:
+                    if await self.check_members(self._cluster.membership.listed()):
+                        return await self._begin(b"")
+                except KVError as error:
+                    _log.warn("cannot renew the CA: {error}", error=error)
+
+    async def _begin(self, key: bytes) -> None:
+        authorities, members = self.files.authorities(), self._cluster.membership.listed()
+        given = issuers_among(authorities, read_keys(key, self._member.config.data_dir / "ca.key") if key else [])
+        if key and not given:
+            raise refusal("this is not the key of the cluster's CA")
+        if not self.is_managed:
+            await self.check_members(members)
+        if given:
+            self.files.add_keys(each.key for each in given)
+        if self.is_managed:
+            return
+        if len(authorities) > 1 and not all(map(self.files.issuer, authorities)):
+            raise refusal("this member trusts two CAs of twistedkv; finish the replacement of the CA first")
+        self.issuer(for_client=True)
+        await propose_level(self._member.state.applier, self._member.requests.proposer, CERTIFICATE_REGISTER)
+        if not self.is_managed:
+            await self._set_authorities(authorities)
+            _log.info("the cluster manages its certificates from now on")
+
+    async def _create_authority(self) -> None:
+        old, now = authorities_of(self.register.authority)[0], self.now
+        # A standby tells from the dates which CA is the later one.
+        begin = max(now, self.files.authorities()[-1].not_valid_before_utc + BACKDATE + timedelta(seconds=1))
+        new = Issuer.create(f"{CA_NAME} {now:%Y-%m-%d} {secrets.token_hex(3)}", begin)
+        self.files.add_keys([new.key])
+        await self._set_authorities([old, new.certificate])
+        _log.info("replacing the CA by {name}", name=common_name(new.certificate))
+
+    async def _set_authorities(self, authorities: Sequence[x509.Certificate]) -> None:
+        stage = TRUSTING if len(authorities) > 1 else STEADY
+        certificates = [each.public_bytes(DER) for each in authorities]
+        authority = Authority(certificates=certificates, stage=stage, since=int(self.now.timestamp()))
+        await self.propose([Record(authority=authority)])
+
+    async def _fetch_keys(self, authorities: Sequence[x509.Certificate]) -> bool:
+        """Get the keys that are missing from other members. Returns whether this member has all of them."""
+        for member_id in sorted(self.connected - {self._cluster.member_id}):
+            if all(map(self.files.issuer, authorities)):
+                break
+            try:
+                reply = await self._cluster.peers.ask(member_id, "GET", KEYS_PATH, timeout_s=2.0)
+                keys = read_keys(reply.body, self._member.config.data_dir / "ca.key")
+            except CancelledError:
+                raise
+            except Exception:  # any network error, or that member has no keys either
+                continue
+            self.files.add_keys(each.key for each in issuers_among(authorities, keys))
+        return all(map(self.files.issuer, authorities))
+
+    def _connected_by_old(self, newest: x509.Certificate) -> list[str]:
+        """The clients that have connected before they got the new CA. Most programs read their CA file only once."""
+        certificates = map(x509.load_der_x509_certificate, self._connected_clients())
+        old = [each for each in map(described, certificates) if each.issuer != common_name(newest)]
+        return sorted({each.name for each in old if each.issuer.startswith(CA_NAME)})[:_MAX_RECORDS]
+
+    def _is_shared(self, issued: Issued) -> bool:
+        """Whether another member uses this key."""
+        others = self._cluster.membership.members.keys() - {self._cluster.member_id}
+        return issued.member in others and issued.key in self.register.progress(issued.member).keys
+
+    def _why_not(self) -> str:
+        return self._obstacle or ("" if self.files.authorities() else "its CA was not created by twistedkv")
+
+    def _refresh(self) -> None:
+        for context in self._contexts:
+            context.refresh()
+
+    # --- the peer port ------------------------------------------------------------------------------------------------
+
+    async def _answer_status(self, _: PeerRequest) -> Answer:
+        authorities = [] if self._obstacle else self.files.authorities()
+        status = {
+            "obstacle": self._why_not(),
+            "authorities": [key_id(each.public_key()) for each in authorities],
+            "has_key": all(map(self.files.issuer, authorities)),
+        }
+        return Answer(200, JSON, json.dumps(status).encode())
+
+    async def _answer_keys(self, _: PeerRequest) -> Answer:
+        """Only a member that follows the register answers, because then nobody but members can use its peer port."""
+        if not self.is_managed:
+            return PAGE_NOT_FOUND
+        return Answer(200, ERROR_TEXT, b"".join(map(key_pem, self.files.keys())))

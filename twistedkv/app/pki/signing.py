@@ -1,0 +1,155 @@
+"""Signs certificates, and says when they are due for renewal."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from datetime import datetime, timedelta
+from ipaddress import ip_address
+from typing import Final
+
+from cryptography import x509
+from cryptography.exceptions import InvalidSignature
+from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.asymmetric import ed448, ed25519
+from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKeyTypes
+from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
+
+from twistedkv.protocols.tls.certificates import key_id
+from twistedkv.protocols.tls.issued import INVITATION_NAME, PEER_NAME, SERVER_NAME, Key, new_key
+
+CA_DAYS: Final = 3650
+LEAF_DAYS: Final = 365
+BACKDATE: Final = timedelta(days=7)  # for machines whose clock is slow
+
+SERVER_AUTH: Final = ExtendedKeyUsageOID.SERVER_AUTH
+CLIENT_AUTH: Final = ExtendedKeyUsageOID.CLIENT_AUTH
+
+_USAGES: Final = {SERVER_NAME: [SERVER_AUTH], PEER_NAME: [SERVER_AUTH, CLIENT_AUTH]}  # all others are for clients
+_SPREAD: Final = 0.05  # share of a certificate's life over which the renewals of a cluster are spread
+
+
+@dataclass(frozen=True, slots=True)
+class Issuer:
+    """A CA with its key."""
+
+    certificate: x509.Certificate
+    key: Key
+
+    @classmethod
+    def create(cls, name: str, now: datetime) -> Issuer:
+        """A new CA."""
+        key = new_key()
+        builder = _builder(subject_of(name), key.public_key(), now, timedelta(days=CA_DAYS))
+        return cls(_signed(_constrained(builder, key.public_key(), is_ca=True), subject_of(name), key), key)
+
+    def issue(
+        self,
+        subject: x509.Name,
+        public_key: CertificatePublicKeyTypes,
+        now: datetime,
+        days: int = LEAF_DAYS,
+        hosts: Sequence[x509.GeneralName] = (),
+    ) -> x509.Certificate:
+        """A certificate for a server, a peer or a client, according to the common name in ``subject``."""
+        usages = next((each for name, each in _USAGES.items() if subject == subject_of(name)), [CLIENT_AUTH])
+        builder = _constrained(_builder(subject, public_key, now, timedelta(days=days)), public_key, is_ca=False)
+        builder = builder.add_extension(x509.ExtendedKeyUsage(usages), critical=False)
+        builder = builder.add_extension(self._key_identifier(), critical=False)
+        if hosts:
+            builder = builder.add_extension(x509.SubjectAlternativeName(hosts), critical=False)
+        return _signed(builder, self.certificate.subject, self.key)
+
+    def invite(self, public_key: CertificatePublicKeyTypes, now: datetime, life: timedelta) -> x509.Certificate:
+        """The certificate of an invitation. It has a single extension, because people copy it as part of a token."""
+        builder = _builder(subject_of(INVITATION_NAME), public_key, now, life)
+        builder = builder.add_extension(x509.ExtendedKeyUsage([CLIENT_AUTH]), critical=False)
+        return _signed(builder, self.certificate.subject, self.key)
+
+    def _key_identifier(self) -> x509.AuthorityKeyIdentifier:
+        """How certificates name this CA's key. It can be computed in several ways, so the CA's own result is used."""
+        try:
+            identifier = self.certificate.extensions.get_extension_for_class(x509.SubjectKeyIdentifier).value
+        except x509.ExtensionNotFound:
+            return x509.AuthorityKeyIdentifier.from_issuer_public_key(self.key.public_key())
+        return x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(identifier)
+
+
+def subject_of(common_name: str, *more: x509.NameAttribute[str]) -> x509.Name:
+    """A subject with this common name."""
+    return x509.Name([*more, x509.NameAttribute(NameOID.COMMON_NAME, common_name)])
+
+
+def subject_names(hosts: Sequence[str]) -> list[x509.GeneralName]:
+    """Host names and IP addresses as they stand in a certificate."""
+    names: list[x509.GeneralName] = []
+    for host in dict.fromkeys(hosts):
+        try:
+            names.append(x509.IPAddress(ip_address(host)))
+        except ValueError:
+            names.append(x509.DNSName(host.lower() if host.isascii() else host.encode("idna").decode()))
+    return names
+
+
+def hosts_of(certificate: x509.Certificate) -> list[x509.GeneralName]:
+    """The subject alternative names."""
+    try:
+        return list(certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value)
+    except x509.ExtensionNotFound:
+        return []
+
+
+def is_signed_by(certificate: x509.Certificate, authority: x509.Certificate) -> bool:
+    """Whether ``authority`` has issued ``certificate``. Dates are not checked."""
+    try:
+        certificate.verify_directly_issued_by(authority)
+    except (InvalidSignature, ValueError, TypeError):  # wrong key, name of the issuer, or type of key
+        return False
+    return True
+
+
+def is_due(certificate: x509.Certificate, now: datetime) -> bool:
+    """Whether two thirds of its life are over, and a little more that depends on its key."""
+    end = certificate.not_valid_after_utc
+    life = end - certificate.not_valid_before_utc - BACKDATE
+    delay = int(key_id(certificate.public_key())[:4], 16) / 0x10000 * _SPREAD
+    return now >= end - max(life, timedelta()) * (1 / 3 - delay)
+
+
+def _builder(
+    subject: x509.Name, public_key: CertificatePublicKeyTypes, now: datetime, life: timedelta
+) -> x509.CertificateBuilder:
+    return (
+        x509.CertificateBuilder()
+        .subject_name(subject)
+        .public_key(public_key)
+        .serial_number(x509.random_serial_number())
+        .not_valid_before(now - BACKDATE)
+        .not_valid_after(now + life)
+    )
+
+
+def _constrained(
+    builder: x509.CertificateBuilder, public_key: CertificatePublicKeyTypes, *, is_ca: bool
+) -> x509.CertificateBuilder:
+    usage = x509.KeyUsage(
+        digital_signature=not is_ca,
+        content_commitment=False,
+        key_encipherment=False,
+        data_encipherment=False,
+        key_agreement=False,
+        key_cert_sign=is_ca,
+        crl_sign=is_ca,
+        encipher_only=False,
+        decipher_only=False,
+    )
+    return (
+        builder.add_extension(x509.SubjectKeyIdentifier.from_public_key(public_key), critical=False)
+        .add_extension(x509.BasicConstraints(ca=is_ca, path_length=0 if is_ca else None), critical=True)
+        .add_extension(usage, critical=True)
+    )
+
+
+def _signed(builder: x509.CertificateBuilder, issuer: x509.Name, key: Key) -> x509.Certificate:
+    has_digest = isinstance(key, ed25519.Ed25519PrivateKey | ed448.Ed448PrivateKey)
+    return builder.issuer_name(issuer).sign(key, None if has_digest else hashes.SHA256())

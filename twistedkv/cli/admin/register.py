@@ -1,0 +1,284 @@
+"""The commands for the certificates that a cluster manages itself: invitations, and the online part of ``certs``."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterable
+from contextlib import suppress
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+import click
+
+from twistedkv.cli.command import Command, settings
+from twistedkv.cli.connections.target import Target
+from twistedkv.cli.failures import CommandError, Status, as_command_error
+from twistedkv.cli.options import Duration
+from twistedkv.cli.output import show
+from twistedkv.cli.session import connected
+from twistedkv.cli.terminal import live, printable, show_table
+from twistedkv.client.transport.endpoints import LOOPBACK_HOSTS, Endpoint
+from twistedkv.errors import Code, KVError, UserExistsError
+from twistedkv.pb import certificates_pb2 as pb
+from twistedkv.pb import methods
+from twistedkv.pb.auth_pb2 import UserAddOptions
+from twistedkv.pb.methods import Method, Q, R
+from twistedkv.pb.rpc_pb2 import AuthUserAddRequest
+
+if TYPE_CHECKING:  # slow to import
+    from twistedkv.client.transport.channel import Channel
+
+_TIMEOUT_S: Final = 20.0  # the first command waits for all members
+_POLL_S: Final = 0.5
+_STAGES: Final = {
+    pb.TRUSTING: "Step 1 of 3: the members get the new CA.",
+    pb.CLIENTS: "Step 2 of 3: the clients get the new CA, and certificates from it.",
+    pb.SERVERS: "Step 3 of 3: the members get certificates from the new CA, and drop the old one.",
+}
+_KINDS: Final = {
+    pb.Issued.CLIENT: "client",
+    pb.Issued.SERVER: "server",
+    pb.Issued.PEER: "peer",
+    pb.Issued.USER_INVITATION: "user invitation",
+    pb.Issued.MEMBER_INVITATION: "member invitation",
+}
+
+
+async def _ask(channel: Channel, method: Method[Q, R], request: Q) -> R:
+    try:
+        return await channel.unary(method, request, max(channel.timeout_s, _TIMEOUT_S))
+    except KVError as error:
+        if error.code == Code.UNIMPLEMENTED:
+            text = "this server runs etcd or a release of twistedkv before 0.4, which does not manage certificates"
+            raise CommandError(text, hint="`tkv certs create` makes certificates by hand") from None
+        raise
+
+
+def _say(text: str) -> None:
+    click.echo(text, err=True)
+
+
+async def _invite(channel: Channel, request: pb.InviteRequest) -> pb.Invitation:
+    """The secret is created here, so that no member ever has it."""
+    from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+
+    secret = Ed25519PrivateKey.generate()
+    request.public_key = secret.public_key().public_bytes_raw()
+    invitation = (await _ask(channel, methods.INVITE, request)).invitation
+    invitation.secret = secret.private_bytes_raw()
+    return invitation
+
+
+def _show_line(invitation: pb.Invitation, line: str, where: str) -> None:
+    from twistedkv.config.invitations import Token
+
+    token = Token(invitation).text
+    _say(f"Run this {where}. It works once, within an hour; keep it secret until then.")
+    show(None, [line.format(token)], {"token": token})
+
+
+@click.command("invite", cls=Command, example="member invite b")
+@click.argument("name")
+@click.option("--replica", is_flag=True, help="The member is to be a replica, and never votes.")
+@click.option("--local", is_flag=True, help="The member will run on this machine, so loopback addresses will do.")
+@connected
+async def invite_member(channel: Channel, name: str, replica: bool, local: bool) -> None:
+    """Print the command that starts a new member.
+
+    The member creates its keys, gets its certificates, joins as a learner, and votes when it has caught up. The same
+    command starts it again later.
+    """
+    from twistedkv.config.types import NAME
+
+    with suppress(ValueError):
+        if "/" not in name and NAME.parse(name) == name:  # it also names the data directory
+            invitation = await _invite(channel, pb.InviteRequest(name=name, is_member=True, allows_loopback=local))
+            where = (
+                "with ports of its own, such as those of --address=127.0.0.2" if local else f"on the machine of {name}"
+            )
+            return _show_line(invitation, "twistedkv --join {}" + " --replica" * replica, where)
+    raise CommandError(f"a member cannot have the name {name!r}; use letters, digits and dashes", Status.BAD_ARGUMENTS)
+
+
+@click.command("invite", cls=Command, example="user invite shop")
+@click.argument("name")
+@connected
+async def invite_user(channel: Channel, name: str) -> None:
+    """Print the command that gives a user a certificate.
+
+    The user is created if it does not exist, without a password and without roles. Invite it once for each machine.
+    """
+    invitation = await _invite(channel, pb.InviteRequest(name=name))
+    with suppress(UserExistsError):
+        await channel.unary(methods.USER_ADD, AuthUserAddRequest(name=name, options=UserAddOptions(no_password=True)))
+        _say(f"Created the user {name}, without roles.")
+    is_local = all(Endpoint.parse(each).host in LOOPBACK_HOSTS for each in invitation.endpoints)
+    where = "on this machine, because the cluster listens only on loopback" if is_local else f"where {name} works"
+    _show_line(invitation, "tkv login {}", where)
+
+
+@click.command("list", cls=Command, example="certs list")
+@connected
+async def list_certificates(channel: Channel) -> None:
+    """List the cluster's CAs, and the certificates and open invitations that they have issued.
+
+    A certificate from `certs create` is listed once it has been used to connect.
+    """
+    from cryptography import x509
+
+    from twistedkv.protocols.tls.certificates import common_name, key_id
+
+    response = await _ask(channel, methods.LIST_CERTIFICATES, pb.ListRequest())
+    now_s, rows = datetime.now(UTC).timestamp(), []
+    authorities = [x509.load_der_x509_certificate(each) for each in response.authority.certificates]
+    newest = common_name(authorities[-1])
+    for each in authorities:
+        state = "valid" if common_name(each) == newest else "being replaced"
+        end = _time(each.not_valid_after_utc.timestamp())
+        rows.append((common_name(each) or "", "CA", key_id(each.public_key())[:8], end, state))
+    for issued in sorted(response.issued, key=lambda each: (not each.member, each.name, each.use, each.key)):
+        state = "valid" if issued.issuer == newest else "valid, from the old CA"
+        state = "revoked" if issued.is_revoked else "expired" if issued.expires <= now_s else state
+        if not issued.redeemed_by:
+            kind = ("member's " if issued.member else "") + _KINDS[issued.use]
+            rows.append((printable(issued.name.encode()), kind, issued.key[:8], _time(issued.expires), state))
+    fields = ("name", "kind", "id", "valid_until", "state")
+    value = [dict(zip(fields, row, strict=True)) for row in rows]
+    show_table(("NAME", "KIND", "ID", "VALID UNTIL (UTC)", "STATE"), rows, value)
+    if response.authority.stage:
+        _say("The CA is being replaced; `tkv certs rotate-ca` shows who still needs the old one.")
+    _warn_of_outsiders(response)
+
+
+def _time(seconds: float) -> str:
+    return f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%d %H:%M}"
+
+
+def _warn_of_outsiders(response: pb.RegisterResponse) -> None:
+    for name in response.outsiders:
+        _say(f"Warning: {name} does not manage certificates with the others, so it accepts revoked ones.")
+
+
+@click.command(cls=Command, example="certs revoke shop")
+@click.argument("name", metavar="NAME|ID|FILE")
+@connected
+async def revoke(channel: Channel, name: str) -> None:
+    """Revoke certificates on all members, and close their connections.
+
+    NAME stands for all certificates and invitations of a user, and an ID from `certs list` for one of them. A FILE
+    that ends with .crt or .pem is for a certificate that is not listed. A revocation cannot be undone; invite the user
+    again. `member remove` revokes the certificates of a member.
+    """
+    request = pb.RevokeRequest(name=name)
+    if Path(name).suffix.lower() in (".crt", ".pem"):
+        from cryptography import x509
+
+        from twistedkv.protocols.tls.issued import DER
+
+        with as_command_error(ValueError, text=f"{name} has no certificate", status=Status.IO):
+            request.certificate = x509.load_pem_x509_certificate(Path(name).read_bytes()).public_bytes(DER)
+    response = await _ask(channel, methods.REVOKE, request)
+    revoked = [each for each in response.issued if not each.redeemed_by]
+    lines = [f"Revoked {each.key[:8]}, {_KINDS[each.use]} {printable(each.name.encode())}" for each in revoked]
+    show(None, lines, [{"name": each.name, "id": each.key[:8]} for each in revoked])
+    _warn_of_outsiders(response)
+
+
+@click.command(cls=Command, example="certs adopt ca")
+@click.argument("directory", required=False, type=click.Path(file_okay=False))
+@connected
+async def adopt(channel: Channel, directory: str | None) -> None:
+    """Let a cluster that was set up with `certs create` manage its certificates.
+
+    DIRECTORY has ca.key, which is sent to the members. It can be left out if the member already has that key. All
+    members must run.
+    """
+    if not all(each.secure for each in channel.endpoints) or settings().insecure_skip_tls_verify:
+        raise CommandError("the CA's key is only sent over TLS, to a verified server", Status.BAD_ARGUMENTS)
+    key = Path(directory, "ca.key").read_bytes() if directory else b""
+    response = await _ask(channel, methods.ADOPT, pb.AdoptRequest(key=key))
+    click.echo("The members renew their certificates and the CA from now on.")
+    _warn_of_outsiders(response)
+
+
+@click.command("rotate-ca", cls=Command, example="certs rotate-ca")
+@click.option("--force", is_flag=True, help="Wait for nobody: revoke the certificates that still need the old CA.")
+@click.option("--yes", is_flag=True, help="Do not ask before the old CA is dropped.")
+@click.option(
+    "--timeout", "timeout_s", type=Duration(), default="1m", show_default=True, help="How long to wait for others."
+)
+@connected
+async def rotate_ca(channel: Channel, force: bool, yes: bool, timeout_s: float) -> None:
+    """Replace the cluster's CA without an outage.
+
+    The old CA is dropped when all members and all known clients have the new one. Clients from `tkv login` get it
+    within ten minutes of their next use; others run `tkv certs renew`, and connect again. If the command ends before
+    that, run it again to continue.
+    """
+    from twisted.internet.task import deferLater
+
+    status = await _ask(channel, methods.ROTATE, pb.RotateRequest())
+    end_s, printed = channel.reactor.seconds() + timeout_s, set[str]()
+
+    def print_news(lines: Iterable[str]) -> None:
+        for line in lines:
+            if line not in printed:
+                printed.add(line)
+                click.echo(line)
+
+    with live(print_news) as display:
+        while (stage := status.authority.stage) != pb.STEADY:
+            display([_STAGES[stage], *(f"  waiting for {printable(each.encode())}" for each in status.waiting_for)])
+            is_ready = stage == pb.CLIENTS and (force or not status.waiting_for)
+            if stage != pb.TRUSTING and status.waiting_for:
+                await _renew_own(channel, status)
+            if (is_ready and not status.authority.finishes) or (force and stage == pb.SERVERS):
+                if stage == pb.CLIENTS and not yes and sys.stdin.isatty():
+                    _confirm(force)
+                await _ask(channel, methods.ROTATE, pb.RotateRequest(finishes=True, is_forced=force))
+            elif status.waiting_for and channel.reactor.seconds() > end_s:
+                raise CommandError(
+                    f"the old CA is still needed by {printable(', '.join(status.waiting_for).encode())}",
+                    hint="start these members, let these clients run `tkv certs renew` and connect again, or revoke "
+                    "them; then run this command again",
+                )
+            await deferLater(channel.reactor, _POLL_S)
+            channel.reconnect()  # with the files that were renewed meanwhile
+            status = await _ask(channel, methods.LIST_CERTIFICATES, pb.ListRequest())
+    click.echo("The CA was replaced.")
+
+
+async def _renew_own(channel: Channel, status: pb.RegisterResponse) -> None:
+    """Renew this command's certificate if it is from the old CA. A member does that for the one in its directory."""
+    from cryptography import x509
+
+    from twistedkv.protocols.tls.certificates import key_id
+
+    files = Target.of(settings()).tls
+    own = x509.load_pem_x509_certificate(Path(files.cert_file).read_bytes())
+    is_old = own.issuer != x509.load_der_x509_certificate(status.authority.certificates[-1]).subject
+    if is_old and any(each.key == key_id(own.public_key()) and not each.member for each in status.issued):
+        await channel.renewal.renew()
+
+
+def _confirm(force: bool) -> None:
+    from twistedkv.cli.terminal import prompting
+
+    who = "Those named above, and certificates" if force else "Certificates"
+    with prompting():
+        if not click.confirm(f"{who} that `certs list` does not show, will stop working. Drop the old CA?", err=True):
+            raise CommandError("both CAs stay trusted; run this command again to continue")
+
+
+@connected
+async def renew_connection(channel: Channel, force: bool) -> None:
+    """Renew the certificate of the current connection, if it is due."""
+    files = Target.of(settings()).tls
+    if not files.cert_file:
+        raise CommandError(
+            "this connection has no certificate; specify --cert, --key and --cacert", Status.BAD_ARGUMENTS
+        )
+    with as_command_error(ValueError, status=Status.IO):
+        is_renewed = await channel.renewal.renew(force)
+    click.echo(f"Renewed {files.cert_file}." if is_renewed else f"{files.cert_file} is not due yet.")

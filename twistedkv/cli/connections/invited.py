@@ -1,0 +1,58 @@
+"""``login`` with the token of an invitation."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from hashlib import sha256
+from pathlib import Path
+from typing import Final
+
+from twistedkv.app.pki.authority import Certificates, own_key
+from twistedkv.cli.connections.target import Profile, profiles_file
+from twistedkv.cli.failures import CommandError, Status
+from twistedkv.client.invitations import redeem
+from twistedkv.client.transport.renewal import check_file
+from twistedkv.config.invitations import TOKEN_PREFIX, Token
+from twistedkv.pb.certificates_pb2 import Invitation, RedeemRequest
+from twistedkv.privatefiles import make_directory, replace_file
+from twistedkv.protocols.tls.issued import signing_request
+from twistedkv.reactor import Reactor
+
+_MAX_LABEL: Final = 63  # characters between the dots of a host name; a token has far more
+_FILE: Final = re.compile(r"[^:]*/[^:/]+")  # an address can only end with a slash
+
+
+def invitation_in(arguments: Sequence[str]) -> Invitation | None:
+    """The invitation in the arguments of ``login``; None if they are addresses.
+
+    Raises:
+        ValueError: the token cannot be used.
+    """
+    first = arguments[0]
+    is_token = first.startswith(f"{TOKEN_PREFIX}C") or max(map(len, re.split("[./]", first))) > _MAX_LABEL
+    if not (is_token or _FILE.fullmatch(first)):
+        return None
+    invitation = Token.read(" ".join(arguments)).invitation
+    if invitation.is_member:
+        raise ValueError("this is the invitation of a member: pass it to `twistedkv --join`, or run `tkv user invite`")
+    return invitation
+
+
+async def accept(invitation: Invitation, directory: str | None, reactor: Reactor) -> Profile:
+    """Create a key, and get its certificate. A second attempt with the same token finds the key of the first one."""
+    name = sha256(invitation.certificate).hexdigest()[:12]
+    home = Path(directory).absolute() if directory else profiles_file().parent / "pki" / name
+    files, marker = Certificates.at(home), home / f"invitation-{name}"
+    if not marker.exists() and any(each.exists() for each in (files.ca.certificate, files.client.key)):
+        raise CommandError(f"{home} already has certificates; remove them, or choose another --directory", Status.IO)
+    make_directory(home)
+    marker.touch()
+    request = RedeemRequest(requests=[signing_request(own_key(files.client))])
+    response = await redeem(invitation, request, home, reactor)
+    replace_file(files.ca.certificate, response.authorities)
+    replace_file(files.client.certificate, response.certificates[0])
+    replace_file(check_file(files.client.certificate), b"")
+    return Profile(
+        tuple(response.client_urls), str(files.ca.certificate), str(files.client.certificate), str(files.client.key)
+    )

@@ -1,0 +1,88 @@
+"""Exchanges an invitation for certificates, for ``twistedkv --join`` and ``tkv login``.
+
+The token has a certificate, which lets its holder in for this one call, and the IDs of the CA's keys. Servers send
+their CA in the handshake, so the holder can check the server before it tells it anything.
+"""
+
+from __future__ import annotations
+
+import ssl
+from collections.abc import Sequence
+from dataclasses import replace
+from datetime import UTC, datetime
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Final
+
+from cryptography import x509
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+from twisted.internet.defer import CancelledError
+
+from twistedkv.client.transport.channel import CONNECT_TIMEOUT_S, Channel
+from twistedkv.client.transport.connection import connect
+from twistedkv.client.transport.endpoints import ConnectError, Endpoint
+from twistedkv.errors import Code, RPCError
+from twistedkv.pb.certificates_pb2 import Invitation, RedeemRequest, RedeemResponse
+from twistedkv.pb.methods import REDEEM
+from twistedkv.protocols.tls.certificates import key_id
+from twistedkv.protocols.tls.contexts import TLSConfig
+from twistedkv.protocols.tls.issued import PEM, key_pem
+from twistedkv.protocols.tls.layer import ClientContext
+from twistedkv.reactor import Reactor
+
+_TIMEOUT_S: Final = 15.0  # a member's invitation takes three entries in the log
+
+
+async def redeem(invitation: Invitation, request: RedeemRequest, scratch: Path, reactor: Reactor) -> RedeemResponse:
+    """Ask the cluster for the certificates.
+
+    Args:
+        scratch: a private directory, because OpenSSL reads keys only from files.
+
+    Raises:
+        KVError: the invitation is used, expired or foreign, or no member answers.
+    """
+    certificate = x509.load_der_x509_certificate(invitation.certificate)
+    if certificate.not_valid_after_utc <= datetime.now(UTC):
+        end = f"{certificate.not_valid_after_utc:%Y-%m-%d %H:%M} UTC"
+        raise RPCError(Code.FAILED_PRECONDITION, f"this invitation has expired at {end}; ask for a new one")
+    endpoints = [Endpoint.parse(each) for each in invitation.endpoints]
+    with TemporaryDirectory(dir=scratch) as directory:
+        pair, trusted = Path(directory, "invitation.pem"), Path(directory, "ca.crt")
+        pair.write_bytes(
+            certificate.public_bytes(PEM) + key_pem(Ed25519PrivateKey.from_private_bytes(invitation.secret))
+        )
+        tls = TLSConfig(str(pair), str(pair))
+        authority = await _pinned_authority(endpoints, invitation.pins, tls, reactor)
+        trusted.write_bytes(authority.public_bytes(PEM))
+        async with Channel(
+            endpoints, reactor, replace(tls, trusted_ca_file=str(trusted)), timeout_s=_TIMEOUT_S
+        ) as channel:
+            return await channel.unary(REDEEM, request)
+
+
+async def _pinned_authority(
+    endpoints: Sequence[Endpoint], pins: Sequence[bytes], tls: TLSConfig, reactor: Reactor
+) -> x509.Certificate:
+    """The CA with one of the pinned keys, from the first server that sends it."""
+    errors, context = [], ClientContext(tls, reactor, verify=False)
+    for endpoint in endpoints:
+        chain: list[x509.Certificate] = []
+        try:
+            client = await connect(reactor, endpoint, context, timeout_s=CONNECT_TIMEOUT_S)
+        except CancelledError:
+            raise
+        except ssl.SSLError:
+            pass  # with TLS 1.2, the handshake fails if the server does not know the invitation's CA
+        except Exception as error:  # any network error
+            errors.append(ConnectError.of(endpoint, error))
+            continue
+        else:
+            chain = client.transport.peer_chain()
+            client.abort()
+            await client.when_lost()
+        for each in chain:
+            if bytes.fromhex(key_id(each.public_key())) in pins:
+                return each
+        errors.append(ConnectError(endpoint, "this invitation is for another cluster, with another CA", permanent=True))
+    raise ConnectError.joined(errors)

@@ -1,0 +1,150 @@
+"""Renews a client's certificate, and keeps its CA file current.
+
+A channel does so by itself if the certificate is from ``tkv login``, which leaves a file beside it. The time of that
+file is that of the last check, so that short programs do not ask at each start. The command line checks it without
+Twisted, so this module imports Twisted late.
+"""
+
+from __future__ import annotations
+
+import os
+import stat
+from contextlib import suppress
+from pathlib import Path
+from time import time as wall_time  # noqa: TID251 - it is compared with the time of a file
+from typing import TYPE_CHECKING, Final, Protocol
+
+from twistedkv.errors import Code, KVError
+from twistedkv.pb.certificates_pb2 import RenewRequest, RenewResponse
+from twistedkv.pb.methods import RENEW, Method, Q, R
+from twistedkv.protocols.tls.contexts import TLSConfig
+
+if TYPE_CHECKING:
+    from twisted.internet.defer import Deferred
+    from twisted.internet.interfaces import IDelayedCall, IReactorTime
+
+ASK_S: Final = 600.0  # between two questions to the cluster, which may be replacing its CA
+LOOK_S: Final = 10.0  # between two looks at the files, which another process may renew
+_CLOSE_S: Final = 2.0  # how long the end of a short program waits for a renewal
+
+
+class Renewable(Protocol):
+    """What a :class:`Renewal` needs of its channel."""
+
+    async def unary(self, method: Method[Q, R], request: Q) -> R:
+        """Make a call."""
+
+    def reconnect(self) -> None:
+        """Make the next calls on new connections."""
+
+
+def check_file(certificate: str | Path) -> Path:
+    """The file that marks a certificate as one to renew automatically."""
+    return Path(f"{certificate}.checked")
+
+
+def is_check_due(files: TLSConfig) -> bool:
+    """Whether the certificate renews automatically, and nobody has asked the cluster about it lately."""
+    try:
+        return bool(files.cert_file) and abs(wall_time() - check_file(files.cert_file).stat().st_mtime) >= ASK_S
+    except OSError:
+        return False
+
+
+class Renewal:
+    """Renews the certificate of one channel."""
+
+    def __init__(self, channel: Renewable, files: TLSConfig, clock: IReactorTime) -> None:
+        self._channel = channel
+        self._files = files
+        self._clock = clock
+        self._used = b""  # the certificate of the open connections
+        self._timer: IDelayedCall | None = None
+        self._looking: Deferred[None] | None = None
+        self._is_stopped = False
+        self._warned = ""
+
+    def start(self) -> None:
+        """Begin to renew automatically, if the certificate is marked. Call it when there is a connection."""
+        file = self._files.cert_file
+        if file and self._timer is None and not self._is_stopped and check_file(file).exists():
+            self._timer = self._clock.callLater(0, self._look)
+            with suppress(OSError):
+                self._used = Path(file).read_bytes()
+
+    async def stop(self) -> None:
+        """Stop, after a renewal that is in progress."""
+        self._is_stopped = True
+        if self._timer is not None and self._timer.active():
+            self._timer.cancel()
+        if self._looking is not None and not self._looking.called:
+            await self._looking.addTimeout(_CLOSE_S, self._clock).addErrback(lambda _: None)
+
+    async def renew(self, force: bool = False) -> bool:
+        """Get the current CAs, and a new certificate if one is due. Returns whether there is a new one.
+
+        Raises:
+            KVError: the cluster refuses, or does not answer.
+            OSError, ValueError: a file cannot be read or written.
+        """
+        response = await self._channel.unary(RENEW, RenewRequest(is_forced=force))
+        _save(self._files, response)
+        if response.certificate:
+            await self._reconnect()
+        return bool(response.certificate)
+
+    async def _reconnect(self) -> None:
+        """Connect with the new certificate at once, because that tells the cluster that this client has it."""
+        self._used = Path(self._files.cert_file).read_bytes()
+        self._channel.reconnect()
+        await self._channel.unary(RENEW, RenewRequest())
+
+    def _look(self) -> None:
+        from twisted.internet.defer import Deferred
+
+        self._timer = self._clock.callLater(LOOK_S, self._look)
+        if self._looking is None or self._looking.called:
+            self._looking = Deferred.fromCoroutine(self._try_to_renew()).addErrback(lambda _: None)  # it was cancelled
+
+    async def _try_to_renew(self) -> None:
+        from twisted.logger import Logger
+
+        try:
+            if is_check_due(self._files):
+                await self.renew()
+                check_file(self._files.cert_file).touch()
+            if Path(self._files.cert_file).read_bytes() != self._used:
+                await self._reconnect()
+        except (KVError, OSError, ValueError) as error:
+            is_outage = isinstance(error, KVError) and error.code in (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED)
+            if not is_outage and self._warned != str(error):
+                self._warned = str(error)
+                Logger().warn("cannot renew {file}: {error}", file=self._files.cert_file, error=error)
+
+
+def _save(files: TLSConfig, response: RenewResponse) -> None:
+    """Write what the cluster has sent. The CAs come first, because a new certificate says that its holder has them."""
+    import fcntl
+
+    from cryptography import x509
+
+    from twistedkv.protocols.tls.issued import PEM_KEY, with_authorities
+
+    with open(files.key_file, "rb") as key:
+        fcntl.flock(key, fcntl.LOCK_EX)  # other programs may use the same files
+        if files.trusted_ca_file:
+            ours = x509.load_pem_x509_certificates(response.authorities)
+            _replace(files.trusted_ca_file, with_authorities(Path(files.trusted_ca_file).read_bytes(), ours))
+        if response.certificate:
+            own_key = PEM_KEY.findall(key.read()) if os.path.samefile(files.cert_file, files.key_file) else []
+            _replace(files.cert_file, b"".join([response.certificate, *own_key]))
+
+
+def _replace(name: str, content: bytes) -> None:
+    """Replace a file unless it has this content. It keeps its owner and its mode, because a timer may run as root."""
+    from twistedkv.privatefiles import replace_file
+
+    path = Path(name).resolve()
+    if path.read_bytes() != content:
+        old = path.stat()
+        replace_file(path, content, stat.S_IMODE(old.st_mode), (old.st_uid, old.st_gid))

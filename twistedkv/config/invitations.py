@@ -1,0 +1,152 @@
+"""The token of an invitation as text, and the options that follow from ``--join`` and ``--address``.
+
+A token is ``tkv1``, and then in Base64 for URLs an ``Invitation`` followed by its CRC-32. It is a secret, so no message
+repeats it.
+"""
+
+from __future__ import annotations
+
+import json
+import socket
+import zlib
+from base64 import urlsafe_b64decode, urlsafe_b64encode
+from contextlib import suppress
+from dataclasses import asdict, dataclass, field
+from ipaddress import ip_address
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from twistedkv.config.urls import Url, parse_url
+
+if TYPE_CHECKING:  # slow to import
+    from twistedkv.pb.certificates_pb2 import Invitation
+
+TOKEN_PREFIX: Final = "tkv1"
+CLIENT_PORT: Final = 2379
+PEER_PORT: Final = 2380
+
+_MAX_FILE_BYTES: Final = 65_536
+_MAX_SHOWN: Final = 100  # characters of a file's name; longer text may be the end of a token
+
+
+@dataclass(frozen=True, slots=True)
+class Token:
+    """An invitation, which ``repr`` does not show."""
+
+    invitation: Invitation = field(repr=False)
+
+    @property
+    def text(self) -> str:
+        """One word that needs no quotes."""
+        content = self.invitation.SerializeToString()
+        return TOKEN_PREFIX + urlsafe_b64encode(content + _checksum(content)).decode().rstrip("=")
+
+    @classmethod
+    def read(cls, text: str) -> Token:
+        """Parse a token, or the file of that name, which may have the whole line that an invitation has printed.
+
+        Raises:
+            ValueError: there is no complete token.
+        """
+        from twistedkv.pb.certificates_pb2 import Invitation
+
+        if not text.lstrip().startswith(TOKEN_PREFIX) or "." in text:
+            text = _read_file(text)
+        _, prefix, rest = text.partition(TOKEN_PREFIX)
+        if not prefix:
+            raise ValueError(f"the file has no token, which begins with {TOKEN_PREFIX}")
+        encoded = "".join(rest.partition(" --replica")[0].split())  # mail programs break long lines
+        with suppress(ValueError):
+            decoded = urlsafe_b64decode(encoded + "==")
+            if len(decoded) > 4 and _checksum(decoded[:-4]) == decoded[-4:]:
+                return cls(Invitation.FromString(decoded[:-4]))
+        raise ValueError("the token is cut off or damaged; copy the whole line again")
+
+
+@dataclass(frozen=True, slots=True)
+class Joined:
+    """What a member keeps of its join, so that the same options start it again."""
+
+    invitation: str  # a hash of its certificate
+    address: str
+    peer_urls: list[str]  # of the other members at that time
+    max_learners: int
+
+    @staticmethod
+    def file(data_dir: Path) -> Path:
+        """The member writes this file when it has its certificates."""
+        return data_dir / "pki" / "joined.json"
+
+    @classmethod
+    def read(cls, data_dir: Path) -> Joined | None:
+        """None if the member has not joined.
+
+        Raises:
+            ValueError: the file cannot be read.
+        """
+        try:
+            return cls(**json.loads(cls.file(data_dir).read_bytes()))
+        except FileNotFoundError:
+            return None
+        except (OSError, ValueError, TypeError) as error:
+            raise ValueError(f"{cls.file(data_dir)} cannot be read: {error}") from error
+
+    def encoded(self) -> bytes:
+        """The content of the file."""
+        return json.dumps(asdict(self)).encode()
+
+
+def parse_address(text: str) -> str:
+    """Parse ``--address``: an IP address or a host name."""
+    host = text.strip().strip("[]")
+    if "/" in host or host.count(":") == 1:
+        raise ValueError("it takes no scheme and no port; for other ports, use the options for URLs")
+    if host and _is_address(parse_url(str(Url("https", host, PEER_PORT))).host) and ip_address(host).is_unspecified:
+        raise ValueError("other machines cannot connect to it")
+    return host
+
+
+def urls_at(address: str) -> dict[str, str]:
+    """The defaults of the options for URLs, for a member with this ``--address``."""
+    listened = address if _is_address(address) else "0.0.0.0"
+    clients = [Url("https", listened, CLIENT_PORT)]
+    if _is_address(address) and not ip_address(address).is_loopback:
+        clients.append(Url("https", "127.0.0.1", CLIENT_PORT))  # where tkv looks for a member
+    return {
+        "listen-client-urls": ",".join(map(str, clients)),
+        "advertise-client-urls": str(Url("https", address, CLIENT_PORT)),
+        "listen-peer-urls": str(Url("https", listened, PEER_PORT)),
+        "initial-advertise-peer-urls": str(Url("https", address, PEER_PORT)),
+    }
+
+
+def address_towards(endpoints: list[str]) -> str:
+    """The address from which this machine reaches these URLs; empty if it does not. Sends nothing to them."""
+    for url in map(parse_url, endpoints):
+        with suppress(OSError):
+            family, kind, _, _, address = socket.getaddrinfo(url.host, url.port, type=socket.SOCK_DGRAM)[0]
+            with socket.socket(family, kind) as probe:
+                probe.connect(address)
+                return str(probe.getsockname()[0])
+    return ""
+
+
+def _is_address(host: str) -> bool:
+    try:
+        ip_address(host)
+    except ValueError:
+        return False
+    return True
+
+
+def _checksum(content: bytes) -> bytes:
+    return zlib.crc32(content).to_bytes(4, "big")
+
+
+def _read_file(name: str) -> str:
+    try:
+        with open(name, "rb") as file:
+            return file.read(_MAX_FILE_BYTES).replace(b"\0", b"").decode("ascii", "ignore")  # also UTF-16
+    except OSError as error:
+        shown = f" ({name}: {error.strerror})" if len(name) < _MAX_SHOWN and TOKEN_PREFIX not in name else ""
+        raise ValueError(f"it is neither a token, which begins with {TOKEN_PREFIX}, nor a file{shown}") from None

@@ -1,0 +1,70 @@
+"""How members and clients recognize what a CA of twistedkv has issued, and the keys that it is issued for.
+
+A renewal keeps the key, so the key's ID stands for all certificates of its holder, past and future.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from functools import lru_cache
+from typing import Final
+
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.asymmetric.types import CertificateIssuerPrivateKeyTypes
+
+from twistedkv.protocols.tls.certificates import common_name
+
+# Common names
+CA_NAME: Final = "twistedkv CA"  # the name of a CA that replaces another one begins with it
+SERVER_NAME: Final = "twistedkv-server"
+PEER_NAME: Final = "twistedkv-peer"
+CLIENT_NAME: Final = "twistedkv-client"
+INVITATION_NAME: Final = "twistedkv-invitation"
+
+INVITED: Final = x509.NameAttribute(x509.NameOID.ORGANIZATIONAL_UNIT_NAME, "twistedkv user")
+"""In the subject of an invited user's certificate, which names its user even without ``--client-cert-auth``."""
+
+PEM: Final = serialization.Encoding.PEM
+DER: Final = serialization.Encoding.DER
+PEM_KEY: Final = re.compile(rb"-----BEGIN [A-Z ]*PRIVATE KEY-----.+?-----END [A-Z ]*PRIVATE KEY-----\n?", re.DOTALL)
+
+Key = CertificateIssuerPrivateKeyTypes
+
+
+def new_key() -> Key:
+    """A private key of the type that all clients support."""
+    return ec.generate_private_key(ec.SECP256R1())
+
+
+def key_pem(key: Key) -> bytes:
+    """The content of a key's file."""
+    return key.private_bytes(PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
+
+
+def signing_request(key: Key) -> bytes:
+    """A request for a certificate, in DER. It only proves that its sender has the key; the CA chooses all names."""
+    builder = x509.CertificateSigningRequestBuilder().subject_name(x509.Name([]))
+    return builder.sign(key, hashes.SHA256()).public_bytes(DER)
+
+
+def is_our_authority(certificate: x509.Certificate) -> bool:
+    """Whether twistedkv has created this CA."""
+    return (common_name(certificate) or "").startswith(CA_NAME)
+
+
+def with_authorities(trusted: bytes, ours: Iterable[x509.Certificate]) -> bytes:
+    """A CA file in which ``ours`` replace the CAs of twistedkv. Other CAs that somebody has added to it stay."""
+    others = [each for each in x509.load_pem_x509_certificates(trusted) if not is_our_authority(each)]
+    return b"".join(each.public_bytes(PEM) for each in (*ours, *others))
+
+
+@lru_cache(maxsize=4096)
+def names_its_user(certificate: bytes) -> bool:
+    """Whether a client's certificate, in DER, is that of an invited user."""
+    try:
+        return INVITED in x509.load_der_x509_certificate(certificate).subject
+    except ValueError:
+        return False

@@ -1,0 +1,134 @@
+"""The register of the certificates that a cluster manages itself: its CAs, the issued keys, and each member's progress.
+
+The register has no private keys, and no rules but two: a change is applied only if nobody has changed its records since
+they were read, and the keys of a removed member are revoked. :mod:`twistedkv.app.pki.keeper` decides everything else.
+
+As for the feature level, the entry is a range request, which etcd ignores.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+from typing import Final
+
+from twistedkv.errors import Code, KVError
+from twistedkv.pb.certificates_pb2 import Authority, Change, Issued, Progress, Record
+from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
+from twistedkv.pb.rpc_pb2 import RangeRequest
+from twistedkv.storage.backend import Bucket
+
+PREFIX: Final = b"twistedkvCertificates/"  # of the records' keys in Bucket.CLUSTER
+
+_KEY: Final = b"\0twistedkv/certificates"  # of the range request; its end is this key followed by the change
+
+Write = Callable[[Bucket, bytes, bytes | None], None]
+
+
+class RegisterChangedError(KVError):
+    """Another change of the same records came first."""
+
+    code, text = Code.ABORTED, "twistedkv: the certificates were changed at the same time; try again"
+
+
+class Register:
+    """The records. Do not change those that it returns.
+
+    Args:
+        stored: the records of ``Bucket.CLUSTER``.
+
+    Attributes:
+        changes: rises with each change.
+        revoked: the IDs of the revoked keys.
+    """
+
+    def __init__(self, stored: Mapping[bytes, bytes] | None = None) -> None:
+        self.changes = 0
+        self._records = {
+            key: Record.FromString(value) for key, value in (stored or {}).items() if key.startswith(PREFIX)
+        }
+        self.revoked = {each.key for each in self.all_issued() if each.is_revoked}
+
+    def restore(self, other: Register) -> None:
+        """Take over the records of ``other``; do not use ``other`` afterwards."""
+        self._records, self.revoked = other._records, other.revoked
+        self.changes += 1
+
+    @property
+    def authority(self) -> Authority:
+        """The CAs; none until the register is begun."""
+        return self._current(Record(authority=Authority())).authority
+
+    def issued(self, key: str) -> Issued | None:
+        """What is known about the key with this ID."""
+        found = self._current(Record(issued=Issued(key=key)))
+        return found.issued if found.version else None
+
+    def all_issued(self) -> list[Issued]:
+        """What is known about all keys."""
+        return [each.issued for each in self._records.values() if each.HasField("issued")]
+
+    def progress(self, member_id: int) -> Progress:
+        """What a member has reported; empty if it has reported nothing."""
+        return self._current(Record(progress=Progress(member=member_id))).progress
+
+    def entry(self, records: Iterable[Record]) -> InternalRaftRequest:
+        """The entry that writes these records, unless one of them is changed after this call."""
+        change = Change(records=records)
+        for record in change.records:
+            record.version = self._current(record).version
+        return InternalRaftRequest(range=RangeRequest(key=_KEY, range_end=_KEY + change.SerializeToString()))
+
+    def apply(self, request: RangeRequest, write: Write) -> None:
+        """Apply an entry; does nothing if it is any other range request.
+
+        Raises:
+            RegisterChangedError: nothing has changed.
+        """
+        if request.key != _KEY:
+            return
+        records = Change.FromString(request.range_end.removeprefix(_KEY)).records
+        if any(record.version != self._current(record).version for record in records):
+            raise RegisterChangedError
+        for record in records:
+            self._write(record, write)
+
+    def remove_member(self, member_id: int, others: Iterable[int], write: Write) -> None:
+        """Revoke the keys of a member, except those that one of the ``others`` uses, too, because they were copied."""
+        shared = {key for each in others for key in self.progress(each).keys}
+        progress = self.progress(member_id)
+        for issued in self.all_issued():
+            if (issued.member == member_id or issued.key in progress.keys) and issued.key not in shared:
+                self._write(revocation(issued), write)
+        if progress.member:
+            self._write(Record(progress=progress, is_deleted=True), write)
+
+    def _current(self, record: Record) -> Record:
+        return self._records.get(_key_of(record)) or Record()
+
+    def _write(self, record: Record, write: Write) -> None:
+        key = _key_of(record)
+        self.changes += 1
+        if record.is_deleted:
+            self._records.pop(key, None)
+            write(Bucket.CLUSTER, key, None)
+            return
+        record.version = self._current(record).version + 1
+        self._records[key] = record
+        write(Bucket.CLUSTER, key, record.SerializeToString(deterministic=True))
+        if record.issued.is_revoked:
+            self.revoked.add(record.issued.key)
+
+
+def revocation(issued: Issued) -> Record:
+    """The record that revokes a key."""
+    record = Record(issued=issued)
+    record.issued.is_revoked = True
+    return record
+
+
+def _key_of(record: Record) -> bytes:
+    if record.HasField("issued"):
+        return PREFIX + b"key/" + record.issued.key.encode()
+    if record.HasField("progress"):
+        return PREFIX + b"member/%x" % record.progress.member
+    return PREFIX + b"authority"
