@@ -21,7 +21,7 @@ from twisted.logger import Logger
 from twistedkv.app.pki.authority import issuers_among, read_keys
 from twistedkv.app.pki.options import why_not_managed
 from twistedkv.app.pki.ownfiles import OwnFiles, signer_of
-from twistedkv.app.pki.rotation import authorities_of, name_of, next_stage
+from twistedkv.app.pki.rotation import MAX_RECORDS, authorities_of, name_of, next_stage
 from twistedkv.app.pki.signing import BACKDATE, Issuer, is_due
 from twistedkv.errors import Code, KVError, RPCError
 from twistedkv.pb.certificates_pb2 import CLIENTS, STEADY, TRUSTING, Authority, Issued, Progress, Record, Stage
@@ -46,7 +46,6 @@ INTERVAL_S: Final = 0.5  # with the 2 s of protocols/tls/revocation.py, how long
 _DATES_S: Final = 3600  # how often dates are checked, by the wall clock, which may jump
 _STAGE_S: Final = 2  # the same while the CA is replaced, which also depends on who is connected
 _MAX_SEEN: Final = 10_000  # certificates that wait to be recorded
-_MAX_RECORDS: Final = 200  # in one entry
 _FORGET_S: Final = 30 * 86_400  # after a certificate has expired. Revoked keys stay, because they could get a new one.
 _USES: Final[dict[str | None, Issued.Use]] = {SERVER_NAME: Issued.SERVER, PEER_NAME: Issued.PEER}
 
@@ -179,7 +178,7 @@ class Keeper(PeriodicTask):
     def unrecorded(self) -> list[Issued]:
         """The certificates of this member and its clients that are later than what the register has."""
         me, newest = self._cluster.membership.members.get(self._cluster.member_id), self.authorities()[-1]
-        clients = {each: described(x509.load_der_x509_certificate(each)) for each in list(self._seen)[:_MAX_RECORDS]}
+        clients = {each: described(x509.load_der_x509_certificate(each)) for each in list(self._seen)[:MAX_RECORDS]}
         found: dict[str, Issued] = {}
         for own in (described(each, me) for each in self.files.certificates()):
             known = self.register.issued(own.key)
@@ -274,13 +273,16 @@ class Keeper(PeriodicTask):
         """Change the files as the register says, and report that."""
         me, stage = self._cluster.member_id, self.register.authority.stage
         authorities = authorities_of(self.register.authority)
-        has_keys = await self._fetch_keys(authorities)
+        all_answered = await self._fetch_keys(authorities)
+        if (authorities, stage) != (authorities_of(self.register.authority), self.register.authority.stage):
+            raise RegisterChangedError
         self.files.follow(authorities, stage, self.now)
         self.files.renew(self.now)
         self._refresh()
-        if not has_keys:
-            if self._member.is_leader and stage == TRUSTING and self.files.issuer(authorities[0]):
-                return await self._create_authority()  # its creator is gone, and nothing was signed with it yet
+        if not all(map(self.files.issuer, authorities)):
+            # The new CA's creator is gone before anything was signed with it, or a restore has lost its key.
+            if self._member.is_leader and (stage == TRUSTING or all_answered) and self.files.issuer(authorities[0]):
+                return await self._create_authority()
             raise refusal("no other member has sent the CA's key yet")
         newest = authorities[-1]
         if self._reported != authorities:
@@ -306,9 +308,9 @@ class Keeper(PeriodicTask):
             await self._create_authority()
         if records := next_stage(register, self._cluster.membership.listed(), self.connected, now):
             await self.propose(records)
-            _log.info("the replacement of the CA is in stage {stage}", stage=Stage.Name(records[0].authority.stage))
+            _log.info("the replacement of the CA is in stage {stage}", stage=Stage.Name(register.authority.stage))
         old = [each for each in register.all_issued() if each.expires < now.timestamp() - _FORGET_S]
-        if forgotten := [each for each in old if not (each.is_revoked or self._is_shared(each))][:_MAX_RECORDS]:
+        if forgotten := [each for each in old if not (each.is_revoked or self._is_shared(each))][:MAX_RECORDS]:
             await self.propose(Record(issued=each, is_deleted=True) for each in forgotten)
 
     async def _begin_if_due(self) -> None:
@@ -357,8 +359,9 @@ class Keeper(PeriodicTask):
         await self.propose([Record(authority=authority)])
 
     async def _fetch_keys(self, authorities: Sequence[x509.Certificate]) -> bool:
-        """Get the keys that are missing from other members. Returns whether this member has all of them."""
-        for member_id in sorted(self.connected - {self._cluster.member_id}):
+        """Get the keys that are missing from other members. Returns whether all of them have sent what they have."""
+        unasked = self._cluster.membership.members.keys() - {self._cluster.member_id}
+        for member_id in sorted(self.connected & unasked):
             if all(map(self.files.issuer, authorities)):
                 break
             try:
@@ -369,13 +372,14 @@ class Keeper(PeriodicTask):
             except Exception:  # any network error, or that member has no keys either
                 continue
             self.files.add_keys(each.key for each in issuers_among(authorities, keys))
-        return all(map(self.files.issuer, authorities))
+            unasked.remove(member_id)
+        return not unasked
 
     def _connected_by_old(self, newest: x509.Certificate) -> list[str]:
         """The clients that have connected before they got the new CA. Most programs read their CA file only once."""
         certificates = map(x509.load_der_x509_certificate, self._connected_clients())
         old = [each for each in map(described, certificates) if each.issuer != common_name(newest)]
-        return sorted({each.name for each in old if each.issuer.startswith(CA_NAME)})[:_MAX_RECORDS]
+        return sorted({each.name for each in old if each.issuer.startswith(CA_NAME)})[:MAX_RECORDS]
 
     def _is_shared(self, issued: Issued) -> bool:
         """Whether another member uses this key."""

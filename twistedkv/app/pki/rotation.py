@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Container, Iterable, Sequence
 from datetime import datetime, timedelta
+from itertools import islice
 from typing import Final
 
 from cryptography import x509
@@ -22,6 +23,7 @@ from twistedkv.state.cluster.members import MemberInfo
 from twistedkv.state.cluster.register import Register, revocation
 
 LAST_CALL: Final = timedelta(days=45)  # before the old CA expires, it is dropped; the alerts begin at 30 days
+MAX_RECORDS: Final = 200  # in one entry
 INVITATIONS: Final = (Issued.USER_INVITATION, Issued.MEMBER_INVITATION)
 
 
@@ -75,7 +77,6 @@ def next_stage(
         return [Record(authority=authority)]
     if waiting_for(register, members, connected, now):
         return []
-    records: list[Record] = []
     if authority.stage == TRUSTING:
         authority.stage = CLIENTS
     elif authority.stage == CLIENTS:
@@ -83,12 +84,13 @@ def next_stage(
         has_waited = now.timestamp() >= authority.since + timedelta(days=LEAF_DAYS).total_seconds()
         if not (authority.finishes or authority.is_forced or has_waited):
             return []
+        if left := list(islice(_needing_old(register, now), MAX_RECORDS)):
+            return list(map(revocation, left))  # this closes their connections
         authority.stage = SERVERS
-        records += map(revocation, _needing_old(register, now))  # this closes their connections
     else:
         authority = Authority(certificates=authority.certificates[1:])
     authority.since = int(now.timestamp())
-    return [Record(authority=authority), *records]
+    return [Record(authority=authority)]
 
 
 def _needing_old(register: Register, now: datetime) -> Iterable[Issued]:

@@ -237,7 +237,7 @@ class CertificateService:
         members = self._membership.members
         in_use = {key for each in members for key in self._register.progress(each).keys}
         clients = [each for each in found if each.key not in in_use and each.member not in members]
-        if not any(each.use not in INVITATIONS or not each.redeemed_by for each in clients):
+        if len(clients) < len(found) and all(each.redeemed_by for each in clients):
             raise refusal(f"this is a certificate of member {found[0].name}; `tkv member remove` revokes it")
         records = [revocation(each) for each in clients]
         await self._keeper.propose(records)
