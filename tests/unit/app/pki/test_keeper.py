@@ -1,0 +1,265 @@
+"""How members begin the register, pass the CA's key on, renew their certificates, and replace the CA."""
+
+from __future__ import annotations
+
+from datetime import timedelta
+
+from cryptography import x509
+
+from tests.support.keepers import BEGIN, KeeperCase, id_of
+from tests.support.wires import removed
+from twistedkv.app.pki import rotation
+from twistedkv.app.pki.authority import ensure_certificates
+from twistedkv.app.pki.rotation import authorities_of
+from twistedkv.app.pki.signing import Issuer, is_signed_by
+from twistedkv.errors import Code
+from twistedkv.pb import certificates_pb2 as pb
+from twistedkv.protocols.tls.issued import CA_NAME, DER, key_pem, new_key
+from twistedkv.server.peersite import PeerSite
+from twistedkv.state.cluster.levels import CERTIFICATE_REGISTER
+from twistedkv.storage.backend import Bucket
+
+ADOPT, ROTATE, FINISH = pb.AdoptRequest(), pb.RotateRequest(), pb.RotateRequest(finishes=True)
+
+
+class BeginningTests(KeeperCase):
+    def assert_not_begun(self) -> None:
+        self.assertLess(self.stations[1].member.state.applier.feature_level, CERTIFICATE_REGISTER)
+        self.assertEqual(self.register.changes, 0)
+
+    def test_not_until_needed(self) -> None:
+        """Members and clients renew, each at its own time, without raising the level or offering the CA's key."""
+        self.found()
+        self.run_for(1.0)
+        first = [each for keeper in self.keepers.values() for each in keeper.files.certificates()]
+        self.jump(days=243)
+        renewed = []
+        for _ in range(4):
+            now = [each for keeper in self.keepers.values() for each in keeper.files.certificates()]
+            renewed.append(len(set(now) - set(first)))
+            self.jump(days=6.3)
+        self.assertEqual((renewed[0], renewed[-1], list(map(id_of, now))), (0, 9, list(map(id_of, first))))
+        self.assertNotEqual(self.renewed(first[-1]), first[-1])
+        self.assertEqual(len(self.answer("List", pb.ListRequest()).issued), 4)
+        self.assert_not_begun()
+        self.assertEqual(
+            self.successResultOf(self.sites[1].answer("GET", "/twistedkv/certificates/keys", b"")).status, 404
+        )
+
+    def test_members_that_cannot(self) -> None:
+        """A member of etcd, one with other options or another CA, or one that is down prevents the register."""
+        self.found()
+        self.sites[3], station = PeerSite(), self.stations[3]
+        self.assertIn("etcd", self.refused("Invite", self.invitation("shop")))
+        self.stop(station)
+        self.assertIn("m3 does not answer", self.refused("Rotate", ROTATE))
+        for file in self.home(3).iterdir():
+            file.unlink()
+        ensure_certificates(self.home(3), now=lambda: BEGIN)
+        self.start(station)
+        self.assertIn("another CA", self.refused("Adopt", ADOPT))
+        self.stop(station)
+        station.options["peer-cert-allowed-cn"] = "shop"
+        self.start(station)
+        for at in (1, 3):
+            self.assertIn("--peer-cert-allowed-cn", self.refused("Adopt", ADOPT, at=at))
+        self.jump(days=8 * 365)
+        self.assert_not_begun()
+
+    def test_adoption(self) -> None:
+        """The CA's key reaches all members only when it is given to one, and then they renew their certificates."""
+        self.found(with_key=())
+        self.assertIn("adopt", self.refused("Invite", self.invitation("shop")))
+        self.refused("Adopt", pb.AdoptRequest(key=key_pem(new_key())))
+        self.refused("Adopt", pb.AdoptRequest(key=b"x"), code=Code.INVALID_ARGUMENT)
+        self.jump(days=300)
+        self.assert_not_begun()
+        self.assertEqual(self.answer("Adopt", pb.AdoptRequest(key=self.ca.key.read_bytes()), at=2).outsiders, [])
+        for keeper in self.keepers.values():
+            self.assertGreater(min(each.not_valid_before_utc for each in keeper.files.certificates()), BEGIN)
+
+    def test_key_kept_away(self) -> None:
+        """A CA that is due is not replaced by itself if a member was deliberately left without its key."""
+        self.found(with_key=(1, 2))
+        self.jump(days=8 * 365)
+        self.assert_not_begun()
+
+    def test_removal_and_revocation_while_down(self) -> None:
+        """A member learns of the revocations that it has missed, and a removal revokes the member's keys."""
+        self.found()
+        shop = self.user("shop")
+        self.stop(self.stations[2])
+        self.answer("Revoke", pb.RevokeRequest(name="shop"))
+        self.start(self.stations[2])
+        self.until(lambda: self.keepers[2].running)
+        self.assertIn(id_of(shop), (self.home(2) / "revoked").read_text())
+        self.stop(self.stations[3])
+        self.stations[1].member.requests.proposer.change_members(removed(3))
+        self.run_for(1.0)
+        for each in self.keepers[3].files.certificates():
+            self.assertIn(id_of(each), (self.home(2) / "revoked").read_text())
+
+    def test_copied_keys(self) -> None:
+        """Members with the same keys do not compete for their records, and the removal of one revokes nothing."""
+        self.found(copied=True)
+        self.answer("Adopt", ADOPT)
+        self.jump(days=300)
+        changes = self.register.changes
+        self.jump(days=1)
+        self.assertEqual(self.register.changes, changes)
+        self.elect(2)
+        self.stop(self.stations[1])
+        self.stations[2].member.requests.proposer.change_members(removed(1))
+        self.run_for(3.0)
+        self.assertEqual((self.register.progress(1).member, self.register.revoked), (0, set()))
+
+
+class RotationTests(KeeperCase):
+    def setUp(self) -> None:
+        super().setUp()
+        self.found()
+        self.old = self.keepers[1].authorities()[0]
+
+    def waiting(self) -> list[str]:
+        """Who the replacement waits for, after it has had time to go on."""
+        self.run_for(5.0)
+        return list(self.answer("List", pb.ListRequest()).waiting_for)
+
+    def assert_replaced(self) -> x509.Certificate:
+        """Check that the members that run end up with one new CA, only its key, and certificates from it."""
+        self.until_stage(pb.STEADY)
+        (new,) = authorities_of(self.register.authority)
+        self.assertNotEqual(new, self.old)
+        for each in self.wires.ends:
+            files = self.keepers[each].files
+            self.assertEqual(files.authorities(), [new])
+            self.assertEqual([key.public_key() for key in files.keys()], [new.public_key()])  # noqa: SIM118
+            self.assertTrue(all(is_signed_by(own, new) for own in files.certificates()))
+        return new
+
+    def restore(self, stage: pb.Stage, *authorities: x509.Certificate) -> None:
+        """Give the register the CAs of a backup."""
+        self.answer("Adopt", ADOPT)
+        authority = pb.Authority(certificates=[each.public_bytes(DER) for each in authorities], stage=stage)
+        self.keepers[1].propose([pb.Record(authority=authority)])
+        self.run_for(3.0)
+
+    def test_stages(self) -> None:
+        """The old CA stays for a member that is down, a client, an invitation, a connection, and the command."""
+        shop, invitation = self.user("shop"), self.invite("ann")
+        self.clients[2].add(shop.public_bytes(DER))
+        self.stop(self.stations[3])
+        self.answer("Rotate", ROTATE)
+        self.until_stage(pb.CLIENTS)
+        old, new = authorities_of(self.register.authority)
+        self.assertEqual(self.issuers(2), [old.subject, old.subject, new.subject])
+        self.assertEqual(sorted(each.split()[0] for each in self.waiting()), ["ann", "member", "shop", "shop"])
+        self.start(self.stations[3])
+        self.assertEqual({self.renewed(shop).issuer, self.redeem(invitation, [new_key()])[0].issuer}, {new.subject})
+        self.assertEqual(self.waiting(), ["shop (connected to member m2)"])
+        self.clients[2].clear()
+        self.assertEqual((self.waiting(), self.register.authority.stage), ([], pb.CLIENTS))
+        self.answer("Rotate", ROTATE)
+        self.stop(self.stations[3])
+        self.answer("Rotate", FINISH)
+        self.assertEqual((self.waiting(), self.register.authority.stage), (["member m3 (not running)"], pb.SERVERS))
+        self.assertEqual((self.issuers(2), self.keepers[2].files.authorities()), ([new.subject] * 3, [old, new]))
+        self.start(self.stations[3])
+        self.assertEqual((self.assert_replaced(), self.register.revoked), (new, set()))
+
+    def test_trust_comes_first(self) -> None:
+        """The new CA signs nothing while a member that runs does not trust it."""
+        shop = self.user("shop")
+        self.keepers[3].stopService()
+        self.answer("Rotate", ROTATE)
+        self.assertEqual((self.waiting(), self.register.authority.stage), (["member m3"], pb.TRUSTING))
+        self.assertEqual((self.renewed(shop), self.issuers(1)), (shop, [self.old.subject] * 3))
+        self.keepers[3].startService()
+        self.until_stage(pb.CLIENTS)
+
+    def test_forced(self) -> None:
+        """A forced replacement leaves a member behind, and revokes the old clients in entries of limited size."""
+        self.patch(rotation, "MAX_RECORDS", 2)
+        *late, early = map(self.user, "abcd")
+        self.stop(self.stations[3])
+        self.answer("Rotate", ROTATE)
+        self.until_stage(pb.CLIENTS)
+        self.renewed(early)
+        self.answer("Rotate", pb.RotateRequest(is_forced=True))
+        self.assertEqual(len(rotation.next_stage(self.register, [], (), self.now)), 2)
+        self.assert_replaced()
+        self.assertEqual(self.register.revoked, set(map(id_of, late)))
+
+    def test_last_call(self) -> None:
+        """Shortly before the old CA expires, the replacement stops waiting for a member that is down."""
+        self.answer("Adopt", ADOPT)
+        self.stop(self.stations[3])
+        self.jump(days=8 * 365)
+        self.jump(days=2 * 365 - 46)
+        self.assertEqual(self.waiting(), ["member m3 (not running)"])
+        self.jump(days=2)
+        self.assert_replaced()
+
+    def test_creator_is_lost(self) -> None:
+        """If the only member with the new key is gone, the next leader creates another CA."""
+        self.answer("Adopt", ADOPT)
+        self.sites[1] = PeerSite()
+        self.begin("Rotate", ROTATE)
+        self.until(lambda: self.keepers[2].register.authority.stage)
+        lost = self.keepers[2].authorities()[-1]
+        self.crash(self.stations[1])
+        self.until_stage(pb.CLIENTS)
+        self.start(self.stations[1])
+        self.answer("Rotate", FINISH, at=2)
+        self.assertNotEqual(self.assert_replaced(), lost)
+
+    def test_restored_with_another_ca(self) -> None:
+        """Members keep their CA if a restored register has another one, which the next command replaces."""
+        self.restore(pb.STEADY, Issuer.create(CA_NAME, BEGIN).certificate)
+        self.assertEqual(self.keepers[2].files.authorities(), [self.old])
+        self.assertTrue(is_signed_by(self.user("shop"), self.old))
+        self.assertEqual(authorities_of(self.register.authority), [self.old])
+
+    def test_restored_without_the_new_key(self) -> None:
+        """A restored replacement begins again if no member has the new key, but not while one might have it."""
+        self.answer("Adopt", ADOPT)
+        self.stop(self.stations[3])
+        self.restore(pb.CLIENTS, self.old, lost := Issuer.create(f"{CA_NAME} 2", BEGIN).certificate)
+        self.assertEqual(authorities_of(self.register.authority), [self.old, lost])
+        self.start(self.stations[3])
+        self.run_for(5.0)
+        self.answer("Rotate", FINISH)
+        self.assertNotEqual(self.assert_replaced(), lost)
+
+    def test_twelve_years(self) -> None:
+        """Without any command, no certificate expires, and a client always has the CA of all servers."""
+        client, trusted = self.keepers[1].files.certificates()[-1], [self.old]
+        client = self.keepers[1].issuer(for_client=True).issue(client.subject, new_key().public_key(), self.now)
+        for _ in range(12 * 365 // 100):
+            self.skipped += timedelta(days=100)
+            self.run_for(0.6)
+            self.until(lambda: self.register.authority.stage in (pb.STEADY, pb.CLIENTS))
+            for keeper in self.keepers.values():
+                server, *_ = own = keeper.files.certificates()
+                self.assertGreater(min(each.not_valid_after_utc for each in (*own, *trusted)), self.now)
+                self.assertTrue(any(is_signed_by(server, each) for each in trusted))
+            client = self.renewed(client)
+            trusted = x509.load_pem_x509_certificates(pb.RenewResponse.FromString(self.responses[-1]).authorities)
+        self.assertEqual(trusted, [self.assert_replaced()])
+
+    def test_keys_stay_secret(self) -> None:
+        """The keys of the CAs are in no log entry, database or response."""
+        self.user("shop")
+        self.answer("Adopt", pb.AdoptRequest(key=self.ca.key.read_bytes()))
+        self.answer("Rotate", ROTATE)
+        self.until_stage(pb.CLIENTS)
+        self.renewed(self.user("ann"))
+        self.waiting()
+        log, backend = self.stations[2].member.wal.node.log, self.stations[2].backend
+        stored = [value for bucket in Bucket for value in backend.records(bucket).values()]
+        entries = [each.data for each in log.slice(1, log.last_index)]
+        for place in map(b"".join, (stored, entries, self.responses)):
+            self.assertIn(self.old.public_bytes(DER), place)
+            for key in self.keepers[2].files.keys():  # noqa: SIM118
+                self.assertNotIn(key.private_numbers().private_value.to_bytes(32), place)
+                self.assertNotIn(key_pem(key).split(b"\n")[1], place)
