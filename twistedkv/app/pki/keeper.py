@@ -8,7 +8,6 @@ The register is begun by the first command that needs it, or when the CA is due.
 
 from __future__ import annotations
 
-import json
 import secrets
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from datetime import UTC, datetime, timedelta
@@ -20,17 +19,17 @@ from twisted.logger import Logger
 
 from twistedkv.app.pki.authority import issuers_among, read_keys
 from twistedkv.app.pki.options import why_not_managed
+from twistedkv.app.pki.others import OtherMembers, refusal
 from twistedkv.app.pki.ownfiles import OwnFiles, signer_of
-from twistedkv.app.pki.rotation import MAX_RECORDS, authorities_of, name_of, next_stage
+from twistedkv.app.pki.rotation import MAX_RECORDS, authorities_of, next_stage
 from twistedkv.app.pki.signing import BACKDATE, Issuer, is_due
 from twistedkv.errors import Code, KVError, RPCError
 from twistedkv.pb.certificates_pb2 import CLIENTS, STEADY, TRUSTING, Authority, Issued, Progress, Record, Stage
-from twistedkv.protocols.http import ERROR_TEXT, JSON, PAGE_NOT_FOUND, Answer
 from twistedkv.protocols.tls.certificates import common_name, key_id
-from twistedkv.protocols.tls.issued import CA_NAME, DER, PEER_NAME, SERVER_NAME, key_pem
+from twistedkv.protocols.tls.issued import CA_NAME, DER, PEER_NAME, SERVER_NAME
 from twistedkv.protocols.tls.layer import ReloadingContext
 from twistedkv.server.member import Member
-from twistedkv.server.peersite import PeerRequest, PeerSite
+from twistedkv.server.peersite import PeerSite
 from twistedkv.server.repeatederror import RepeatedError
 from twistedkv.server.tasks.clusterversion import propose_level
 from twistedkv.server.tasks.periodic import PeriodicTask
@@ -38,9 +37,6 @@ from twistedkv.state.auth.caller import header_of
 from twistedkv.state.cluster.levels import CERTIFICATE_REGISTER
 from twistedkv.state.cluster.members import MemberInfo
 from twistedkv.state.cluster.register import RegisterChangedError
-
-STATUS_PATH: Final = "/twistedkv/certificates"  # on the peer port
-KEYS_PATH: Final = "/twistedkv/certificates/keys"
 
 INTERVAL_S: Final = 0.5  # with the 2 s of protocols/tls/revocation.py, how long a revoked client can stay
 _DATES_S: Final = 3600  # how often dates are checked, by the wall clock, which may jump
@@ -50,11 +46,6 @@ _FORGET_S: Final = 30 * 86_400  # after a certificate has expired. Revoked keys 
 _USES: Final[dict[str | None, Issued.Use]] = {SERVER_NAME: Issued.SERVER, PEER_NAME: Issued.PEER}
 
 _log = Logger()
-
-
-def refusal(text: str) -> RPCError:
-    """The error for a command that cannot be carried out as things are."""
-    return RPCError(Code.FAILED_PRECONDITION, f"twistedkv: {text}")
 
 
 def described(certificate: x509.Certificate, member: MemberInfo | None = None) -> Issued:
@@ -90,6 +81,7 @@ class Keeper(PeriodicTask):
         super().__init__(member.reactor, INTERVAL_S)
         self.register = member.state.applier.register
         self.files = OwnFiles(member.config)
+        self.others = OtherMembers(member.cluster, member.config, self._why_not, lambda: self.is_managed)
         self._member = member
         self._cluster = member.cluster
         self._contexts = contexts
@@ -107,8 +99,7 @@ class Keeper(PeriodicTask):
 
     def serve(self, site: PeerSite) -> None:
         """Answer the other members."""
-        site.add("GET", STATUS_PATH, self._answer_status)
-        site.add("GET", KEYS_PATH, self._answer_keys)
+        self.others.serve(site)
 
     def startService(self) -> Deferred[None]:  # type: ignore[override]
         """The Deferred fires when the files are current, so that no revoked client is let in."""
@@ -150,12 +141,6 @@ class Keeper(PeriodicTask):
         """Whether this member follows the register. After a restore, the register may be about another CA."""
         authorities = authorities_of(self.register.authority)
         return bool(authorities) and not self._obstacle and authorities[0] in self.files.authorities()
-
-    @property
-    def connected(self) -> set[int]:
-        """The IDs of this member and those that it is connected to."""
-        me, peers = self._cluster.member_id, self._cluster.peers
-        return {each for each in self._cluster.membership.members if each == me or peers.active_since(each) is not None}
 
     def check_applies(self) -> None:
         """Raise an error with the reason if this member's certificates are not its cluster's to manage."""
@@ -209,28 +194,6 @@ class Keeper(PeriodicTask):
         await self._lock.run(self._begin, key)
         await self._try_step()
 
-    async def check_members(self, members: Iterable[MemberInfo]) -> bool:
-        """Whether these members have the CA's key. Raises an error with the reason if one cannot use the register."""
-        own, have_keys = key_id(self.files.authorities()[0].public_key()), True
-        for member in members:
-            if member.id == self._cluster.member_id:
-                continue
-            try:
-                reply = await self._cluster.peers.ask(member.id, "GET", STATUS_PATH)
-            except CancelledError:
-                raise
-            except Exception as error:  # any network error
-                raise refusal(f"{name_of(member)} does not answer; start it or remove it") from error
-            status = (
-                json.loads(reply.body) if reply.status == 200 else {"obstacle": "it runs etcd or an earlier release"}
-            )
-            if obstacle := status["obstacle"] or ("" if own in status["authorities"] else "it has another CA"):
-                raise refusal(
-                    f"{name_of(member)} cannot manage certificates, because {obstacle}; see docs/certificates.md"
-                )
-            have_keys &= bool(status["has_key"])
-        return have_keys
-
     async def rotate(self) -> None:
         """Create the next CA, unless one is being replaced."""
         await self._lock.run(lambda: self._create_authority() if self.register.authority.stage == STEADY else None)
@@ -273,7 +236,7 @@ class Keeper(PeriodicTask):
         """Change the files as the register says, and report that."""
         me, stage = self._cluster.member_id, self.register.authority.stage
         authorities = authorities_of(self.register.authority)
-        all_answered = await self._fetch_keys(authorities)
+        all_answered = await self.others.fetch_keys(authorities)
         if (authorities, stage) != (authorities_of(self.register.authority), self.register.authority.stage):
             raise RegisterChangedError
         self.files.follow(authorities, stage, self.now)
@@ -306,7 +269,7 @@ class Keeper(PeriodicTask):
         register, now = self.register, self.now
         if register.authority.stage == STEADY and is_due(authorities_of(register.authority)[0], now):
             await self._create_authority()
-        if records := next_stage(register, self._cluster.membership.listed(), self.connected, now):
+        if records := next_stage(register, self._cluster.membership.listed(), self.others.connected, now):
             await self.propose(records)
             _log.info("the replacement of the CA is in stage {stage}", stage=Stage.Name(register.authority.stage))
         old = [each for each in register.all_issued() if each.expires < now.timestamp() - _FORGET_S]
@@ -319,7 +282,7 @@ class Keeper(PeriodicTask):
             authority = self.files.authorities()[0]
             if is_due(authority, self.now) and self.files.issuer(authority):
                 try:
-                    if await self.check_members(self._cluster.membership.listed()):
+                    if await self.others.check(self._cluster.membership.listed()):
                         return await self._begin(b"")
                 except KVError as error:
                     _log.warn("cannot renew the CA: {error}", error=error)
@@ -330,7 +293,7 @@ class Keeper(PeriodicTask):
         if key and not given:
             raise refusal("this is not the key of the cluster's CA")
         if not self.is_managed:
-            await self.check_members(members)
+            await self.others.check(members)
         if given:
             self.files.add_keys(each.key for each in given)
         if self.is_managed:
@@ -358,23 +321,6 @@ class Keeper(PeriodicTask):
         authority = Authority(certificates=certificates, stage=stage, since=int(self.now.timestamp()))
         await self.propose([Record(authority=authority)])
 
-    async def _fetch_keys(self, authorities: Sequence[x509.Certificate]) -> bool:
-        """Get the keys that are missing from other members. Returns whether all of them have sent what they have."""
-        unasked = self._cluster.membership.members.keys() - {self._cluster.member_id}
-        for member_id in sorted(self.connected & unasked):
-            if all(map(self.files.issuer, authorities)):
-                break
-            try:
-                reply = await self._cluster.peers.ask(member_id, "GET", KEYS_PATH, timeout_s=2.0)
-                keys = read_keys(reply.body, self._member.config.data_dir / "ca.key")
-            except CancelledError:
-                raise
-            except Exception:  # any network error, or that member has no keys either
-                continue
-            self.files.add_keys(each.key for each in issuers_among(authorities, keys))
-            unasked.remove(member_id)
-        return not unasked
-
     def _connected_by_old(self, newest: x509.Certificate) -> list[str]:
         """The clients that have connected before they got the new CA. Most programs read their CA file only once."""
         certificates = map(x509.load_der_x509_certificate, self._connected_clients())
@@ -392,20 +338,3 @@ class Keeper(PeriodicTask):
     def _refresh(self) -> None:
         for context in self._contexts:
             context.refresh()
-
-    # --- the peer port ------------------------------------------------------------------------------------------------
-
-    async def _answer_status(self, _: PeerRequest) -> Answer:
-        authorities = [] if self._obstacle else self.files.authorities()
-        status = {
-            "obstacle": self._why_not(),
-            "authorities": [key_id(each.public_key()) for each in authorities],
-            "has_key": all(map(self.files.issuer, authorities)),
-        }
-        return Answer(200, JSON, json.dumps(status).encode())
-
-    async def _answer_keys(self, _: PeerRequest) -> Answer:
-        """Only a member that follows the register answers, because then nobody but members can use its peer port."""
-        if not self.is_managed:
-            return PAGE_NOT_FOUND
-        return Answer(200, ERROR_TEXT, b"".join(map(key_pem, self.files.keys())))

@@ -22,7 +22,8 @@ from twisted.internet.task import deferLater
 
 from twistedkv.api.services.builder import response_headers
 from twistedkv.api.services.replies import replying
-from twistedkv.app.pki.keeper import INTERVAL_S, Keeper, described, refusal
+from twistedkv.app.pki.keeper import INTERVAL_S, Keeper, described
+from twistedkv.app.pki.others import refusal
 from twistedkv.app.pki.rotation import INVITATIONS, name_of, waiting_for
 from twistedkv.app.pki.signing import is_due, is_signed_by, subject_names, subject_of
 from twistedkv.config.urls import parse_url
@@ -88,7 +89,7 @@ class CertificateService:
         if request.is_member:
             await self._prepare_for_member(request)
         await self._begin()
-        await keeper.check_members(self._outsiders())  # etcd would take the invitation for a client's certificate
+        await keeper.others.check(self._outsiders())  # etcd would take the invitation for a client's certificate
         public_key = Ed25519PublicKey.from_public_bytes(request.public_key)
         certificate = keeper.issuer(for_client=True).invite(public_key, keeper.now, INVITATION_LIFE)
         issued = described(certificate)
@@ -248,7 +249,7 @@ class CertificateService:
         self._check_administrator(call)
         await self._begin()
         if not (request.finishes or request.is_forced):
-            await self._keeper.check_members(self._outsiders())
+            await self._keeper.others.check(self._outsiders())
             await self._keeper.rotate()
         elif self._register.authority.stage != pb.STEADY:
             record = pb.Record(authority=self._register.authority)
@@ -270,7 +271,7 @@ class CertificateService:
         is_new = not self._keeper.is_managed
         await self._keeper.begin(key)
         for _ in range(_REPORT_CHECKS if is_new else 0):
-            if self._keeper.connected.isdisjoint(each.id for each in self._outsiders()):
+            if self._keeper.others.connected.isdisjoint(each.id for each in self._outsiders()):
                 return
             await deferLater(self._member.reactor, INTERVAL_S)
 
@@ -293,7 +294,7 @@ class CertificateService:
         if keeper.is_managed:
             response.authority.CopyFrom(self._register.authority)
             response.waiting_for.extend(
-                waiting_for(self._register, self._membership.listed(), keeper.connected, keeper.now)
+                waiting_for(self._register, self._membership.listed(), keeper.others.connected, keeper.now)
             )
             response.outsiders.extend(map(name_of, self._outsiders()))
         else:
