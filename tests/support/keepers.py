@@ -90,6 +90,9 @@ class KeeperCase(WiredCase):
         """The time of day."""
         return BEGIN + self.skipped + timedelta(seconds=self.clock.seconds())
 
+    def _wall_s(self) -> float:
+        return self.now.timestamp()
+
     def found(self, size: int = 3, *, with_key: Sequence[int] = (1, 2, 3), copied: bool = False) -> None:
         """Start a cluster that member 1 leads. With ``copied``, all members have the same keys."""
         founders = [MemberInfo(each, (f"https://192.0.2.{each}:2380",), f"m{each}") for each in range(1, size + 1)]
@@ -117,7 +120,7 @@ class KeeperCase(WiredCase):
 
     def start(self, station: Station) -> Member:
         member, me = super().start(station), station.member_id
-        member.host = replace(member.host, wall_s=lambda: self.now.timestamp())
+        member.host = replace(member.host, wall_s=self._wall_s)
         end = self.wires.ends[me]
 
         def ask(other: int, method: str, path: str, **_: Any) -> Deferred[Reply]:

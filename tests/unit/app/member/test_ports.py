@@ -1,0 +1,126 @@
+"""What the client port serves to which certificate, over real TLS in memory."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+from h2.connection import H2Connection
+from twisted.internet.testing import MemoryReactorClock
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.support.fakes import Recorder, Wire
+from tests.support.grpcpeers import Counts, framed
+from tests.support.httpfakes import parse, request
+from tests.support.keepers import id_of
+from twistedkv.api.http.site import HTTPSite
+from twistedkv.app.member.ports import ClientPorts
+from twistedkv.app.pki.authority import Certificates, Pair, issue_user_certificate, read_certificate, renew_certificates
+from twistedkv.app.pki.automatic import with_own_certificates
+from twistedkv.app.pki.options import tls_for_clients, tls_for_peers
+from twistedkv.app.pki.ownfiles import OwnFiles
+from twistedkv.config.load import load_config
+from twistedkv.pb import methods
+from twistedkv.protocols.rpc import Call, MethodTable, ServerMethod
+from twistedkv.protocols.sockets.writebatch import WriteBatch
+from twistedkv.protocols.tls.contexts import TLSConfig
+from twistedkv.protocols.tls.issued import DER, PEM, key_pem
+from twistedkv.protocols.tls.layer import ClientContext, HandshakeLimiter, ServerContext, TLSTransport
+from twistedkv.protocols.tls.revocation import INTERVAL_S
+
+METHODS = [each for each in vars(methods).values() if isinstance(each, methods.Method)]
+PUT = request("/v3/kv/put", b"{}")
+
+
+class CertificateTests(SynchronousTestCase):
+    def setUp(self) -> None:
+        self.reactor, self.home = MemoryReactorClock(), Path(self.mktemp()).absolute() / "pki"
+        self.config = config = with_own_certificates(
+            load_config({"data-dir": str(self.home.parent), "listen-peer-urls": "https://127.0.0.1:2380"}, {})
+        )
+        self.files, self.made = OwnFiles(config), Certificates.at(self.home)
+        self.called: list[str] = []
+        self.seen: list[bytes] = []
+        self.ports = ports = self.listen(tls_for_clients(config))
+        ports.on_client.append(self.seen.append)
+
+    def listen(self, tls: TLSConfig) -> ClientPorts:
+        def handle(call: Call) -> None:
+            self.called.append(call.method.path)
+            call.reply(b"")
+
+        ports = ClientPorts(
+            self.config, self.reactor, WriteBatch(self.reactor), ServerContext(tls, self.reactor), float
+        )
+        table = MethodTable(ServerMethod(each, handle) for each in METHODS)
+        site = HTTPSite(None, float, ports.gateway(table, Counts()))
+        ports.serve(table, site, site, Counts())
+        return ports
+
+    def send(self, pair: Pair, data: bytes, alpn: str = "http/1.1") -> tuple[Recorder, Wire]:
+        """Connect to the latest port, and send this if the handshake succeeds."""
+        config, client = TLSConfig(str(pair.certificate), str(pair.key), str(self.made.ca.certificate)), Recorder()
+        wrap = ClientContext(config, self.reactor, [alpn]).wrap_for("localhost")
+        server = self.reactor.tcpServers[-1][1].buildProtocol(None)
+        wire = Wire(self.reactor, TLSTransport(client, self.reactor, wrap, HandshakeLimiter()), server)
+        wire.pump()
+        if client.transport is not None and not client.lost:
+            client.transport.write(data)
+            wire.pump()
+        return client, wire
+
+    def invitation(self) -> Pair:
+        key, pair = Ed25519PrivateKey.generate(), Pair(self.home / "i.crt", self.home / "i.key")
+        issuer = self.files.issuer(self.files.authorities()[0])
+        assert issuer is not None
+        certificate = issuer.invite(key.public_key(), datetime.now(UTC), timedelta(hours=1))
+        pair.certificate.write_bytes(certificate.public_bytes(PEM))
+        pair.key.write_bytes(key_pem(key))
+        return pair
+
+    def test_invitation_over_grpc(self) -> None:
+        """Of all methods, an invitation reaches only Redeem, and it does not count as a client."""
+        h2 = H2Connection()
+        h2.initiate_connection()
+        for each in METHODS:
+            stream = h2.get_next_available_stream_id()
+            head = {":method": "POST", ":scheme": "https", ":authority": "x", ":path": each.path}
+            h2.send_headers(stream, [*head.items(), ("content-type", "application/grpc")])
+            h2.send_data(stream, framed(b""), end_stream=True)
+        calls = h2.data_to_send()
+        self.send(self.invitation(), calls, "h2")
+        self.assertEqual((self.called, self.seen), ([methods.REDEEM.path], []))
+        self.send(self.made.client, calls, "h2")
+        self.assertEqual(len(self.called), 1 + len(METHODS))
+        self.assertEqual(self.seen, [read_certificate(self.made.client).public_bytes(DER)])
+
+    def test_invitation_over_http(self) -> None:
+        """An invitation does not reach the JSON gateway."""
+        statuses = [parse(self.send(each, PUT)[0].received)[0] for each in (self.invitation(), self.made.client)]
+        self.assertEqual((statuses, self.called), ([404, 200], [methods.PUT.path]))
+
+    def test_peers(self) -> None:
+        """With the settings of the peer port, only a peer's certificate gets in, and only until its key is revoked."""
+        self.listen(replace(tls_for_peers(self.config), checks_origin=False))
+        for each in (self.invitation(), self.made.client, issue_user_certificate(self.home, "root")):
+            self.assertEqual(self.send(each, PUT)[0].received, b"")
+        self.assertTrue(self.send(self.made.peer, PUT)[0].received)
+        self.files.revoke([id_of(read_certificate(self.made.peer))])
+        self.reactor.advance(INTERVAL_S)
+        self.assertEqual(self.send(self.made.peer, PUT)[0].received, b"")
+
+    def test_revoked_key(self) -> None:
+        """A revocation closes the connections of a key, refuses its later certificates, and is never taken back."""
+        ann = issue_user_certificate(self.home, "ann")
+        connections = [self.send(each, PUT) for each in (self.made.client, ann)]
+        self.files.revoke([id_of(read_certificate(self.made.client))])
+        self.files.revoke(["0" * 32])
+        self.reactor.advance(INTERVAL_S)
+        for _, wire in connections:
+            wire.pump()
+        self.assertEqual([len(client.lost) for client, _ in connections], [1, 0])
+        self.assertEqual(self.ports.certificates(), {read_certificate(ann).public_bytes(DER)})
+        renew_certificates(self.home)
+        self.assertEqual([bool(self.send(each, PUT)[0].received) for each in (self.made.client, ann)], [False, True])
