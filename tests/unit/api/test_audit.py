@@ -15,6 +15,7 @@ from twistedkv.api.audit import Audit
 from twistedkv.api.v2.interfaces import V2Request
 from twistedkv.errors import Code
 from twistedkv.pb import rpc_pb2 as pb
+from twistedkv.pb.certificates_pb2 import AdoptRequest
 from twistedkv.pb.methods import KEYS, Method
 from twistedkv.protocols.http import Answer, Fields
 from twistedkv.protocols.rpc import Peer, ServerMethod
@@ -71,6 +72,11 @@ class AuditTests(SynchronousTestCase):
         line = self.end("/etcdserverpb.Auth/UserAdd", pb.AuthUserAddRequest(name="bob", password="secret"))
         self.assertEqual(line, {"user": "ann", "method": "Auth/UserAdd", "result": "OK", "subject": {"name": "bob"}})
         self.assertNotIn("secret", str(self.lines))
+
+    def test_key_of_the_ca(self) -> None:
+        """The CA's private key is not mistaken for a key of the store."""
+        line = self.end("/twistedkv.Certificates/Adopt", AdoptRequest(key=b"secret"))
+        self.assertEqual(line, {"user": "ann", "method": "Certificates/Adopt", "result": "OK"})
 
     def test_reads(self) -> None:
         """Reads are only recorded if they are refused."""
