@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+from base64 import urlsafe_b64encode
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
@@ -22,9 +23,11 @@ from tests.support.services import ServingMember
 from twistedkv.api.http.jsonpb import from_json, to_json
 from twistedkv.cli.keyspace.records import RecordError, read_records
 from twistedkv.cli.keyspace.timeparse import parse_time, time_text
+from twistedkv.config.invitations import Token
 from twistedkv.config.urls import Url
 from twistedkv.gocompat.jsonparse import JSONError
 from twistedkv.pb import rpc_pb2 as pb
+from twistedkv.pb.certificates_pb2 import Invitation
 from twistedkv.protocols.http1.bodies import LAST_CHUNK, InvalidDataError, chunk
 from twistedkv.protocols.http2 import frames
 from twistedkv.protocols.peer.identity import Identity
@@ -331,6 +334,19 @@ def _read_time(data: bytes) -> None:
         raise AssertionError(f"{data!r} means {time}")
 
 
+def _token_seeds() -> list[bytes]:
+    invitation = Invitation(name="b", is_member=True, endpoints=["https://a:1"], pins=[bytes(32)], secret=bytes(32))
+    text = Token(invitation).text.removeprefix("tkv1")
+    return [invitation.SerializeToString(), f"{text[:60]}\r\n{text[60:]} --replica\n".encode()]
+
+
+def _read_token(data: bytes) -> None:
+    """The input as the text after the prefix, and as content whose checksum is valid."""
+    for text in (data, urlsafe_b64encode(data + crc32(data).to_bytes(4, "big"))):
+        with suppress(ValueError):
+            Token.read(f"twistedkv --join tkv1{text.decode('utf-8', 'surrogateescape')}")
+
+
 TARGETS: Final[dict[str, FuzzTarget]] = {
     "frames": FuzzTarget(_frame_seeds, _read_frames),
     "calls": FuzzTarget(_call_seeds, _call),
@@ -343,6 +359,7 @@ TARGETS: Final[dict[str, FuzzTarget]] = {
     "snapshot": FuzzTarget(lambda: [written(buckets())], _read_snapshot),
     "import": FuzzTarget(_import_seeds, _read_import),
     "times": FuzzTarget(_time_seeds, _read_time),
+    "tokens": FuzzTarget(_token_seeds, _read_token),
 }
 
 HANG_S: Final = 1.0  # of CPU time, for one input

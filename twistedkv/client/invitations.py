@@ -7,9 +7,10 @@ their CA in the handshake, so the holder can check the server before it tells it
 from __future__ import annotations
 
 import ssl
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
+from hashlib import sha256
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Final
@@ -31,6 +32,26 @@ from twistedkv.protocols.tls.layer import ClientContext
 from twistedkv.reactor import Reactor
 
 _TIMEOUT_S: Final = 15.0  # a member's invitation takes three entries in the log
+_ATTEMPT: Final = "invitation-"  # begins the name of an empty file
+
+
+def name_of(invitation: Invitation) -> str:
+    """What identifies an invitation in files. It is no secret."""
+    return sha256(invitation.certificate).hexdigest()[:16]
+
+
+def attempts_in(home: Path) -> list[str]:
+    """The names of the invitations for which keys were made in this directory."""
+    return [each.name.removeprefix(_ATTEMPT) for each in home.glob(f"{_ATTEMPT}*")]
+
+
+def begin_attempt(invitation: Invitation, home: Path, keys: Iterable[Path]) -> None:
+    """Remove the keys that an attempt with another invitation has left, because the cluster may know them already."""
+    for name in attempts_in(home):
+        if name != name_of(invitation):
+            for file in (*keys, home / f"{_ATTEMPT}{name}"):
+                file.unlink(missing_ok=True)
+    (home / f"{_ATTEMPT}{name_of(invitation)}").touch(0o600)
 
 
 async def redeem(invitation: Invitation, request: RedeemRequest, scratch: Path, reactor: Reactor) -> RedeemResponse:

@@ -7,26 +7,31 @@ repeats it.
 from __future__ import annotations
 
 import json
+import os
+import re
 import socket
 import zlib
 from base64 import urlsafe_b64decode, urlsafe_b64encode
 from contextlib import suppress
 from dataclasses import asdict, dataclass, field
 from ipaddress import ip_address
+from itertools import accumulate
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+from twistedkv.config.redaction import TOKEN_PREFIX
 from twistedkv.config.urls import Url, parse_url
 
 if TYPE_CHECKING:  # slow to import
     from twistedkv.pb.certificates_pb2 import Invitation
 
-TOKEN_PREFIX: Final = "tkv1"
 CLIENT_PORT: Final = 2379
 PEER_PORT: Final = 2380
 
 _MAX_FILE_BYTES: Final = 65_536
-_MAX_SHOWN: Final = 100  # characters of a file's name; longer text may be the end of a token
+_MAX_TOKEN: Final = 4096  # characters
+_START: Final = rf"(?<![\w/.-]){TOKEN_PREFIX}"
+_PIECE: Final = r"[\w-]{40}"  # no name of a file, but perhaps the end of a token
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,6 +39,7 @@ class Token:
     """An invitation, which ``repr`` does not show."""
 
     invitation: Invitation = field(repr=False)
+    is_replica: bool = False  # the line that was read has --replica
 
     @property
     def text(self) -> str:
@@ -43,23 +49,26 @@ class Token:
 
     @classmethod
     def read(cls, text: str) -> Token:
-        """Parse a token, or the file of that name, which may have the whole line that an invitation has printed.
+        """Find a token in ``text``, or in the file of that name. Either may have the whole line that was printed.
 
         Raises:
             ValueError: there is no complete token.
         """
+        from google.protobuf.message import DecodeError
+
         from twistedkv.pb.certificates_pb2 import Invitation
 
-        if not text.lstrip().startswith(TOKEN_PREFIX) or "." in text:
+        if not re.search(_START, text) or os.path.exists(text):
             text = _read_file(text)
-        _, prefix, rest = text.partition(TOKEN_PREFIX)
-        if not prefix:
+        start = re.search(_START, text)
+        if not start:
             raise ValueError(f"the file has no token, which begins with {TOKEN_PREFIX}")
-        encoded = "".join(rest.partition(" --replica")[0].split())  # mail programs break long lines
-        with suppress(ValueError):
-            decoded = urlsafe_b64decode(encoded + "==")
-            if len(decoded) > 4 and _checksum(decoded[:-4]) == decoded[-4:]:
-                return cls(Invitation.FromString(decoded[:-4]))
+        words = re.findall(r"[\w-]+", text[start.end() :][:_MAX_TOKEN], re.ASCII)
+        for count, encoded in enumerate(accumulate(words), 1):  # mail programs break long lines, and add text
+            with suppress(ValueError, DecodeError):
+                decoded = urlsafe_b64decode(encoded + "==")
+                if len(decoded) > 4 and _checksum(decoded[:-4]) == decoded[-4:]:
+                    return cls(Invitation.FromString(decoded[:-4]), words[count : count + 1] == ["--replica"])
         raise ValueError("the token is cut off or damaged; copy the whole line again")
 
 
@@ -148,5 +157,5 @@ def _read_file(name: str) -> str:
         with open(name, "rb") as file:
             return file.read(_MAX_FILE_BYTES).replace(b"\0", b"").decode("ascii", "ignore")  # also UTF-16
     except OSError as error:
-        shown = f" ({name}: {error.strerror})" if len(name) < _MAX_SHOWN and TOKEN_PREFIX not in name else ""
+        shown = "" if re.search(_PIECE, name) or not name.isprintable() else f" ({name}: {error.strerror})"
         raise ValueError(f"it is neither a token, which begins with {TOKEN_PREFIX}, nor a file{shown}") from None

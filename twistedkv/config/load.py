@@ -89,7 +89,8 @@ def _with_invitation(given: Mapping[str, Setting]) -> Mapping[str, Setting]:
     """Add the defaults that follow from ``--join``."""
     if "join" not in given:
         return given
-    invitation, source = _parse(types.INVITATION, given["join"]).invitation, given["join"].source
+    token = _parse(types.INVITATION, given["join"])
+    invitation, source = token.invitation, given["join"].source
     if not invitation.is_member:
         raise ConfigError(f"{source} has the invitation of a user: pass it to `tkv login`, or run `tkv member invite`")
     for flag in _NOT_WITH_JOIN:
@@ -104,6 +105,8 @@ def _with_invitation(given: Mapping[str, Setting]) -> Mapping[str, Setting]:
         defaults = {"address": joined.address, "max-learners": str(joined.max_learners)}
     else:
         defaults = {"address": "" if "address" in given else address_towards(list(invitation.endpoints))}
+    if token.is_replica:  # otherwise a replica whose line is in a file would become a voter
+        defaults["replica"] = "true"
     if not defaults["address"] and "address" not in given:
         raise ConfigError(f"this machine has no route to the cluster at {', '.join(invitation.endpoints)}")
     return {**{flag: Setting(text, source) for flag, text in defaults.items()}, **given}

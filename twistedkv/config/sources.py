@@ -13,6 +13,7 @@ from typing import Any, NamedTuple
 
 from twisted.logger import Logger
 
+from twistedkv.config.redaction import TOKEN_PREFIX, without_tokens
 from twistedkv.config.types import BOOL, ValueType
 
 ENVIRONMENT_PREFIXES = ("TWISTEDKV_", "ETCD_")  # in order of precedence
@@ -24,6 +25,9 @@ _log = Logger()
 
 class ConfigError(Exception):
     """The configuration is invalid. The message is one line: where a value was set, the value, what was expected."""
+
+    def __str__(self) -> str:
+        return without_tokens(super().__str__())
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,6 +111,10 @@ def parse_flags(options: Options, arguments: Sequence[str]) -> dict[str, str]:
     left = iter(arguments)
     for argument in left:
         if not argument.startswith("-") or not argument.strip("-"):
+            if argument.startswith(TOKEN_PREFIX):
+                raise ConfigError("a token must follow --join")
+            if flags.get("join", "").startswith(TOKEN_PREFIX):  # it may be the rest of the token
+                raise ConfigError("unexpected argument after --join: a token must be one word, on one line")
             raise ConfigError(f"unexpected argument {argument!r}: expected an option, such as --name=a")
         dashes = 2 if argument.startswith("--") else 1
         flag, equals, text = argument[dashes:].partition("=")

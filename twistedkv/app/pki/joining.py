@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import socket
 from dataclasses import replace
-from hashlib import sha256
 from typing import TYPE_CHECKING, Final
 
 from twisted.internet.task import deferLater
@@ -46,9 +45,11 @@ async def join(config: Config, reactor: Reactor) -> Config:
     Raises:
         BootstrapError: the invitation or the data directory cannot be used.
     """
+    from twistedkv.client.invitations import begin_attempt, name_of  # only this needs the client library
+
     assert config.join is not None
     invitation, data_dir = config.join.invitation, config.data_dir
-    name = sha256(invitation.certificate).hexdigest()[:16]
+    name = name_of(invitation)
     joined, files = Joined.read(data_dir), Certificates.at(config.own_certificates_directory)
     if joined and joined.invitation == name:
         return config
@@ -58,7 +59,9 @@ async def join(config: Config, reactor: Reactor) -> Config:
             "options, or choose an empty --data-dir"
         )
     check_ports(config)
-    make_home(config.own_certificates_directory)
+    begin_attempt(
+        invitation, make_home(config.own_certificates_directory), [pair.key for pair in files.leaves.values()]
+    )
     urls = (*config.advertise_client_urls, *config.initial_advertise_peer_urls)
     source = address_towards(list(invitation.endpoints))  # the others check the address from which a peer connects
     request = RedeemRequest(
@@ -78,7 +81,7 @@ async def join(config: Config, reactor: Reactor) -> Config:
 
 
 async def _redeem(invitation: Invitation, request: RedeemRequest, config: Config, reactor: Reactor) -> RedeemResponse:
-    from twistedkv.client.invitations import redeem  # only this needs the client library
+    from twistedkv.client.invitations import redeem
 
     last = RepeatedError()
     while True:

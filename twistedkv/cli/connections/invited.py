@@ -4,16 +4,16 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
-from hashlib import sha256
 from pathlib import Path
 from typing import Final
 
 from twistedkv.app.pki.authority import Certificates, own_key
 from twistedkv.cli.connections.target import Profile, profiles_file
 from twistedkv.cli.failures import CommandError, Status
-from twistedkv.client.invitations import redeem
+from twistedkv.client.invitations import attempts_in, begin_attempt, name_of, redeem
 from twistedkv.client.transport.renewal import check_file
-from twistedkv.config.invitations import TOKEN_PREFIX, Token
+from twistedkv.config.invitations import Token
+from twistedkv.config.redaction import TOKEN_PREFIX
 from twistedkv.pb.certificates_pb2 import Invitation, RedeemRequest
 from twistedkv.privatefiles import make_directory, replace_file
 from twistedkv.protocols.tls.issued import signing_request
@@ -30,8 +30,8 @@ def invitation_in(arguments: Sequence[str]) -> Invitation | None:
         ValueError: the token cannot be used.
     """
     first = arguments[0]
-    is_token = first.startswith(f"{TOKEN_PREFIX}C") or max(map(len, re.split("[./]", first))) > _MAX_LABEL
-    if not (is_token or _FILE.fullmatch(first)):
+    is_token = any(each.startswith(f"{TOKEN_PREFIX}C") for each in arguments)  # a variable may have the whole line
+    if not (is_token or max(map(len, re.split("[./]", first))) > _MAX_LABEL or _FILE.fullmatch(first)):
         return None
     invitation = Token.read(" ".join(arguments)).invitation
     if invitation.is_member:
@@ -41,13 +41,14 @@ def invitation_in(arguments: Sequence[str]) -> Invitation | None:
 
 async def accept(invitation: Invitation, directory: str | None, reactor: Reactor) -> Profile:
     """Create a key, and get its certificate. A second attempt with the same token finds the key of the first one."""
-    name = sha256(invitation.certificate).hexdigest()[:12]
+    name = name_of(invitation)
     home = Path(directory).absolute() if directory else profiles_file().parent / "pki" / name
-    files, marker = Certificates.at(home), home / f"invitation-{name}"
-    if not marker.exists() and any(each.exists() for each in (files.ca.certificate, files.client.key)):
+    files, attempts = Certificates.at(home), attempts_in(home)
+    precious = [files.client.certificate] if attempts else [files.ca.certificate, files.client.key]
+    if name not in attempts and any(each.exists() for each in precious):
         raise CommandError(f"{home} already has certificates; remove them, or choose another --directory", Status.IO)
     make_directory(home)
-    marker.touch()
+    begin_attempt(invitation, home, [files.client.key])
     request = RedeemRequest(requests=[signing_request(own_key(files.client))])
     response = await redeem(invitation, request, home, reactor)
     replace_file(files.ca.certificate, response.authorities)

@@ -181,7 +181,8 @@ class Channel:
     def reconnect(self) -> None:
         """Make the next calls on new connections, with the files as they are now.
 
-        Calls in progress are completed. Then streams fail with UNAVAILABLE, so that watches and leases open new ones.
+        Calls and downloads in progress are completed. Then other streams fail with UNAVAILABLE, so that watches and
+        leases open new ones.
         """
         if isinstance(self.context, ClientContext):
             self.context.refresh()

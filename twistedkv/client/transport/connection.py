@@ -16,6 +16,7 @@ from zope.interface import implementer
 
 from twistedkv.client.transport.endpoints import Endpoint
 from twistedkv.errors import Code, RPCError
+from twistedkv.pb.methods import RANGE_STREAM, SNAPSHOT
 from twistedkv.protocols.grpc.client import ClientStream, GrpcClientConnection, Metadata, OnEnd, OnMessage, UnaryCall
 from twistedkv.protocols.sockets.writebatch import WriteBatch
 from twistedkv.protocols.tls.layer import ClientContext, open_connection
@@ -26,6 +27,7 @@ if TYPE_CHECKING:
 CONNECT_TIMEOUT_S: Final = 10.0
 CALL_TIMEOUT_S: Final = 10.0
 _CLOSING_CHECK_S: Final = 0.1
+_DOWNLOADS: Final = (SNAPSHOT.path, RANGE_STREAM.path)  # streams that end by themselves, and cannot be resumed
 
 
 @implementer(IPushProducer)
@@ -51,6 +53,7 @@ class GrpcClient(protocol.Protocol):
         self._last_data_s = 0.0  # when the server last sent anything
         self._next_check: IDelayedCall | None = None  # of keep_alive()
         self._closing: IDelayedCall | None = None  # of close_when_answered()
+        self._downloads: list[ClientStream] = []
 
     @property
     def accepts_calls(self) -> bool:
@@ -91,7 +94,10 @@ class GrpcClient(protocol.Protocol):
         self, path: str, on_message: OnMessage, on_end: OnEnd, metadata: Metadata = (), timeout_s: float | None = None
     ) -> ClientStream:
         """Start a streaming call; ``on_end`` is called with its status."""
-        return self._grpc.open_stream(path, on_message, on_end, metadata, timeout_s)
+        stream = self._grpc.open_stream(path, on_message, on_end, metadata, timeout_s)
+        if path in _DOWNLOADS:
+            self._downloads = [*(each for each in self._downloads if not each.done), stream]
+        return stream
 
     def close(self) -> Deferred[None]:
         """Close the connection; calls in progress fail. Fires when it is closed."""
@@ -100,8 +106,8 @@ class GrpcClient(protocol.Protocol):
         return self.when_lost()
 
     def close_when_answered(self) -> None:
-        """Close the connection as soon as no unary call is in progress. Make no more calls on it."""
-        if any(isinstance(each, UnaryCall) for each in self._grpc.streams.values()):
+        """Close the connection as soon as no unary call or download is in progress. Make no more calls on it."""
+        if any(isinstance(each, UnaryCall) or each in self._downloads for each in self._grpc.streams.values()):
             self._closing = self._reactor.callLater(_CLOSING_CHECK_S, self.close_when_answered)
         elif not self.is_lost:
             self.close()

@@ -110,11 +110,11 @@ class Renewal:
         from twisted.logger import Logger
 
         try:
+            if Path(self._files.cert_file).read_bytes() != self._used:  # first: this process may be unable to write
+                await self._reconnect()
             if is_check_due(self._files):
                 await self.renew()
                 check_file(self._files.cert_file).touch()
-            if Path(self._files.cert_file).read_bytes() != self._used:
-                await self._reconnect()
         except (KVError, OSError, ValueError) as error:
             is_outage = isinstance(error, KVError) and error.code in (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED)
             if not is_outage and self._warned != str(error):

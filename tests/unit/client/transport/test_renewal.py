@@ -1,0 +1,142 @@
+"""A client renews its certificate, and changes to new connections."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+from typing import Any
+
+from twisted.internet.defer import Deferred, ensureDeferred
+from twisted.internet.task import Clock
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.support.certificates import authority
+from tests.support.logs import logged_warnings
+from tests.support.memorycluster import MemoryClusterCase
+from twistedkv.app.pki.authority import ensure_certificates
+from twistedkv.client.transport.renewal import LOOK_S, Renewal, check_file, is_check_due
+from twistedkv.errors import Code, KVError, RPCError
+from twistedkv.pb.certificates_pb2 import RenewResponse
+from twistedkv.pb.methods import PUT, RANGE, SNAPSHOT, WATCH
+from twistedkv.pb.rpc_pb2 import PutRequest, RangeRequest, SnapshotRequest
+from twistedkv.protocols.rpc import Call, ServerMethod
+from twistedkv.protocols.tls.contexts import TLSConfig
+
+
+class RenewalTests(SynchronousTestCase):
+    """The test stands in for the channel."""
+
+    def setUp(self) -> None:
+        self.home = Path(self.mktemp())
+        files = ensure_certificates(self.home / "old")
+        self.ca, self.certificate, self.key = files.ca.certificate, files.client.certificate, files.client.key
+        self.new_ca = ensure_certificates(self.home / "new").ca.certificate.read_bytes()
+        self.files = TLSConfig(str(self.certificate), str(self.key), str(self.ca))
+        self.answer: Any = RenewResponse(certificate=b"new\n", authorities=self.new_ca)
+        self.events: list[str] = []
+        self.clock = Clock()
+        self.renewal = Renewal(self, self.files, self.clock)
+
+    async def unary(self, method: Any, request: Any) -> Any:
+        self.events.append("ask")
+        if isinstance(self.answer, Exception):
+            raise self.answer
+        return await self.answer if isinstance(self.answer, Deferred) else self.answer
+
+    def reconnect(self) -> None:
+        self.events.append("reconnect")
+
+    def start(self) -> None:
+        check_file(self.certificate).touch()
+        os.utime(check_file(self.certificate), (0, 0))
+        self.renewal.start()
+        self.clock.advance(0)
+
+    def test_only_marked_files(self) -> None:
+        """A certificate that is not from ``login`` is left alone."""
+        self.renewal.start()
+        self.assertEqual((self.clock.getDelayedCalls(), is_check_due(self.files)), ([], False))
+
+    def test_renews_once(self) -> None:
+        """The files are replaced and used at once. They keep their mode, and the CAs that others have added."""
+        added = authority(self.home / "other").certificate.read_bytes()
+        self.ca.write_bytes(self.ca.read_bytes() + added)
+        self.certificate.chmod(0o640)
+        self.start()
+        self.clock.pump([LOOK_S] * 3)
+        self.assertEqual(self.events, ["ask", "reconnect", "ask"])
+        self.assertEqual((self.certificate.read_bytes(), self.ca.read_bytes()), (b"new\n", self.new_ca + added))
+        self.assertEqual(self.certificate.stat().st_mode & 0o777, 0o640)
+
+    def test_key_in_the_same_file(self) -> None:
+        """A file with both the certificate and the key keeps the key."""
+        key = self.key.read_bytes()
+        self.key.write_bytes(self.certificate.read_bytes() + key)
+        self.successResultOf(Renewal(self, TLSConfig(str(self.key), str(self.key)), self.clock).renew())
+        self.assertEqual(self.key.read_bytes(), b"new\n" + key)
+
+    def test_renewed_by_another_process(self) -> None:
+        """A changed file is used, also if this process fails to renew."""
+        self.answer = PermissionError()
+        self.start()
+        self.certificate.write_bytes(b"other")
+        self.clock.pump([LOOK_S] * 3)
+        self.assertEqual(self.events.count("reconnect"), 1)
+
+    def test_failures(self) -> None:
+        """An outage is not logged, a refusal is logged once, and both are tried again."""
+        warnings, good = logged_warnings(self), self.answer
+        self.answer = RPCError(Code.UNAVAILABLE, "down")
+        self.start()
+        self.assertEqual(warnings, [])
+        self.answer = RPCError(Code.FAILED_PRECONDITION, "refused")
+        self.clock.pump([LOOK_S] * 2)
+        self.assertEqual(len(warnings), 1)
+        self.answer = good
+        self.clock.advance(LOOK_S)
+        self.assertEqual(self.certificate.read_bytes(), b"new\n")
+
+    def test_stop(self) -> None:
+        """The end of a program waits for a renewal, but not for long, and leaves no timer."""
+        self.answer = Deferred()
+        self.start()
+        stopping = ensureDeferred(self.renewal.stop())
+        self.assertNoResult(stopping)
+        self.clock.advance(3)
+        self.successResultOf(stopping)
+        self.assertEqual(self.clock.getDelayedCalls(), [])
+
+
+class ReconnectTests(MemoryClusterCase):
+    def setUp(self) -> None:
+        super().setUp()
+        self.held: list[Call] = []
+        for method in (PUT, SNAPSHOT):
+            self.cluster.replace(ServerMethod(method, self.held.append))
+        self.used = self.channel()
+
+    def test_calls_are_completed(self) -> None:
+        """New calls use a new connection. The old one ends, and its watches with it, when its calls are answered."""
+        put = self.begin(self.used.unary(PUT, PutRequest(key=b"k")))
+        event = self.begin(anext(self.run_now(self.used.stream(WATCH))))
+        self.used.reconnect()
+        self.run_now(self.used.unary(RANGE, RangeRequest(key=b"k")))
+        self.cluster.advance(1)
+        self.assertEqual(self.cluster.accepted, [1, 1])
+        self.assertNoResult(event)
+        self.held[0].reply(b"")
+        self.cluster.advance(1)
+        self.successResultOf(put)
+        self.assertEqual(self.failureResultOf(event, KVError).value.code, Code.UNAVAILABLE)
+
+    def test_download(self) -> None:
+        """A snapshot, which cannot be resumed, keeps the old connection open until the channel is closed."""
+        stream = self.run_now(self.used.stream(SNAPSHOT))
+        stream.send(SnapshotRequest())
+        stream.half_close()
+        part = self.begin(anext(stream))
+        self.used.reconnect()
+        self.cluster.advance(1)
+        self.assertNoResult(part)
+        self.run_now(self.used.close())
+        self.failureResultOf(part, KVError)
