@@ -51,10 +51,10 @@ check: .venv/.dev .venv/.protoc ## Check style, types and generated files.
 check-console: tools/console/node_modules ## Check style and types of the console's JavaScript. Needs Node.js and npm.
 	npm --prefix tools/console --silent run check
 
-test-system: .venv/.dev ## Test real processes and the manual's examples. Needs etcdctl, curl and Prometheus.
+test-system: .venv/.dev helm ## Test real processes and the manual's examples. Needs etcdctl, curl, faketime and Prometheus.
 	$(TIER) tests.system
 
-test-postgresql: .venv/.dev ## Test with PostgreSQL and PgBouncer.
+test-postgresql: .venv/.dev helm ## Test with PostgreSQL and PgBouncer.
 	$(TIER) tests.postgresql
 
 test-console: .venv/.dev ## Test the console in Chromium.
@@ -67,7 +67,7 @@ test-long: .venv/.dev etcd ## Run the long tests: chaos, crashes, soaks, upgrade
 	$(PY) -m tests.support.released.program
 	$(TRIAL) -j 3 $(TIMED_TESTS); timed=$$?; $(TIER) $(UNTIMED_TESTS) && exit $$timed
 
-test-kubernetes: .venv/.dev etcd ## Run Kubernetes' API server and controller manager on members, and kill them.
+test-kubernetes: .venv/.dev etcd helm ## Run Kubernetes' API server and controller manager on members, and kill them.
 	$(PY) -m tests.kubernetes.programs
 	$(TRIAL) tests.kubernetes
 
@@ -84,6 +84,9 @@ coverage: .venv/.dev ## Demand full branch coverage of Raft, the state machine a
 
 etcd: .venv/.dev ## Build the releases of etcd that tests and benchmarks compare with, once. Needs Go.
 	$(PY) -m tests.support.etcd
+
+helm: .venv/.dev ## Install Helm for the tests of the chart with micromamba, unless it is there.
+	-$(PY) -m tests.support.chart
 
 hostile: .venv/.dev ## Attack a member in ten ways, and measure the effect on other clients.
 	$(PY) -m bench.hostile

@@ -217,8 +217,10 @@ groups:
           summary: >-
             A certificate of {{ $labels.instance }} expires within 14 days{{ with $labels.file }}: {{ . }}{{ end }}.
           description: >-
-            After that, connections fail. Renew the certificates that twistedkv has created with `tkv certs
-            renew DIRECTORY`, and others in the way they were issued. The member loads changed files without a restart.
+            After that, connections fail. A member that has its CA's key renews its certificates itself, and its log
+            says why it could not. Give that key to a cluster that was set up by hand with `tkv certs adopt DIRECTORY`.
+            If the CA expires, `tkv certs rotate-ca` replaces it and shows who it waits for. Renew certificates from
+            your own CA in the way they were issued; the member loads changed files without a restart.
 
       - alert: KVClocksDiffer
         expr: max by (job, instance) (abs(twistedkv_peer_clock_offset_seconds)) > 1

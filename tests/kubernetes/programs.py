@@ -14,11 +14,11 @@ from pathlib import Path
 from typing import Final
 
 from tests.support.cache import build_once, cached
+from tests.support.conda import install
 
 VERSION: Final = "1.34.3"
 _NAMES: Final = ("kube-apiserver", "kube-controller-manager", "kubectl", "kubeadm")
 _INSTALLED: Final = cached(f"kubernetes-{VERSION}")
-_INSTALL_TIMEOUT_S: Final = 1800
 
 
 def program(name: str) -> Path:
@@ -44,18 +44,7 @@ def _find(name: str) -> str | None:
 
 def _install(directory: Path) -> None:
     """Install the programs from conda-forge."""
-    installer = next(filter(None, map(shutil.which, ("micromamba", "mamba", "conda"))), None)
-    if installer is None:
-        raise FileNotFoundError("micromamba is not installed")
-    packages = [f"{name}={VERSION}" for name in ("kubernetes-server", "kubernetes-client")]
-    directory.rmdir()  # the installer refuses a directory that exists
-    subprocess.run(
-        [installer, "create", "--yes", "--quiet", "--prefix", directory, "--channel", "conda-forge", *packages],
-        stdin=subprocess.DEVNULL,
-        stdout=sys.stderr,
-        timeout=_INSTALL_TIMEOUT_S,
-        check=True,
-    )
+    install(directory, *(f"{name}={VERSION}" for name in ("kubernetes-server", "kubernetes-client")))
 
 
 if __name__ == "__main__" and not all(map(_find, _NAMES)) and "TWISTEDKV_KUBERNETES" not in os.environ:

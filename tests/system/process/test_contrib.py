@@ -5,13 +5,11 @@ from __future__ import annotations
 import os
 import re
 import shlex
-import shutil
 import signal
 import socket
 import subprocess
 from configparser import ConfigParser
 from pathlib import Path
-from typing import Any
 
 import yaml
 from twisted.trial.unittest import SkipTest, SynchronousTestCase
@@ -33,7 +31,7 @@ _PORTS = {2379: "@C", 2380: "@P", 2381: "@M"}
 def filled(argument: str) -> str:
     """Replace the addresses and directories in an argument of a container by those of this machine."""
     return re.sub(
-        r"(?:0\.0\.0\.0|localhost|[\w$().-]+twistedkv):(\d+)",
+        r"(?:0\.0\.0\.0|localhost):(\d+)",
         lambda place: f"127.0.0.1:{_PORTS[int(place[1])]}",
         argument.replace(_DATA, "@D"),
     )
@@ -86,13 +84,6 @@ class LastingTests(SynchronousTestCase):
         (service,) = yaml.safe_load((_CONTRIB / "compose.yaml").read_text())["services"].values()
         self.assertIn(service["restart"], ("always", "unless-stopped"))
         self.assertIn("StartLimitIntervalSec=0", (_CONTRIB / "twistedkv.service").read_text().splitlines())
-
-    def test_image_tag(self) -> None:
-        """Without a tag or with ``latest``, Kubernetes pulls the image at each start, and members get other builds."""
-        documents = yaml.safe_load_all((_CONTRIB / "statefulset.yaml").read_text())
-        (pod,) = (each["spec"]["template"]["spec"] for each in documents if each["kind"] == "StatefulSet")
-        for container in (*pod.get("initContainers", ()), *pod["containers"]):
-            self.assertNotIn(container["image"].partition(":")[2], ("", "latest"))
 
     def test_build_context(self) -> None:
         """Only listed files go into the build: those of the package, but no data directory."""
@@ -189,40 +180,6 @@ class ContainerTests(SynchronousTestCase):
         (member,) = server.children()
         os.kill(member, signal.SIGTERM)
         until("the member has ended", lambda: not server.running)
-
-    def test_stateful_set(self) -> None:
-        """Three members get their certificates from a common CA and form a cluster."""
-        manifests = list(yaml.safe_load_all((_CONTRIB / "statefulset.yaml").read_text()))
-        pod: Any = manifests[-1]["spec"]["template"]["spec"]
-        (preparation,), (container,) = pod["initContainers"], pod["containers"]
-        authority = Path(self.mktemp()).absolute()
-        made = run(TWISTEDKVCTL, ("certs", str(authority)), {"PYTHONPATH": str(ROOT)}, ROOT, b"")
-        self.assertEqual(made.status, 0, made.stderr)
-        secret = Path(self.mktemp()).absolute()
-        secret.mkdir()
-        for name in ("ca.crt", "ca.key"):
-            shutil.copy(authority / name, secret)
-        servers = []
-        for number in range(manifests[-1]["spec"]["replicas"]):
-            name = f"twistedkv-{number}"
-            arguments = [filled(each.replace("$(POD_NAME)", name)) for each in container["args"]]
-            members = next(each for each in arguments if each.startswith("--initial-cluster="))
-            self.assertEqual(members.count("=https://127.0.0.1:@P"), 3)
-            arguments.remove(members)
-            server = CommandProcess(Path(self.mktemp()), arguments)
-            said = [each.replace("/ca", str(secret)) if each == "--ca=/ca" else each for each in preparation["args"]]
-            said = [server.fill_in(each.replace("$(POD_NAME)", name).replace(_DATA, "@D")) for each in said]
-            prepared = run(TWISTEDKVCTL, tuple(said), {"PYTHONPATH": str(ROOT)}, ROOT, b"")
-            self.assertEqual(prepared.status, 0, prepared.stderr)
-            servers.append(server)
-        cluster = ",".join(
-            f"twistedkv-{number}=https://127.0.0.1:{each.peer_port}" for number, each in enumerate(servers)
-        )
-        for server in servers:
-            server.initial_cluster = cluster
-        self.start(*servers)
-        self.assertEqual(self.ctl(servers[0], "put", "greeting", "hello"), "OK\n")
-        self.assertEqual(self.ctl(servers[2], "get", "greeting"), "greeting\nhello\n")
 
 
 class FirstProcess(CommandProcess):

@@ -1,0 +1,45 @@
+{{- $name := .Release.Name }}
+{{- if .Values.certificates.issuerRef.name }}
+{{- $hosts := list "localhost" (printf "%s-client.%s.svc" $name .Release.Namespace) }}
+{{- range until (include "twistedkv.pods" . | int) }}
+{{- $pod := printf "%s-%d.%s" $name . $name }}
+{{- $hosts = concat $hosts (list $pod (printf "%s.%s.svc" $pod $.Release.Namespace)) }}
+{{- end }}
+{{- $addresses := list "127.0.0.1" }}
+{{- range .Values.certificates.extraHosts }}
+{{- if regexMatch "^[0-9.]+$" . }}{{ $addresses = append $addresses . }}{{ else }}{{ $hosts = append $hosts . }}{{ end }}
+{{- end }}
+{{- range ternary (list "server") (list "server" "peer") (not (empty .Values.postgresql.secret)) }}
+---
+apiVersion: cert-manager.io/v1
+kind: Certificate
+metadata:
+  name: {{ $name }}-{{ . }}
+  labels: {{- include "twistedkv.labels" $ | nindent 4 }}
+spec:
+  secretName: {{ $name }}-{{ . }}
+  issuerRef: {{ toJson $.Values.certificates.issuerRef }}
+  commonName: twistedkv-{{ . }}
+  dnsNames: {{ toJson $hosts }}
+  ipAddresses: {{ toJson $addresses }}
+  usages: [digital signature, server auth, client auth]
+  privateKey: {algorithm: ECDSA}
+{{- end }}
+{{- else if and (include "twistedkv.caSecret" .) (not .Values.certificates.caSecret) }}
+apiVersion: v1
+kind: Secret
+metadata:
+  name: {{ $name }}-ca
+  labels: {{- include "twistedkv.labels" . | nindent 4 }}
+  annotations:
+    helm.sh/resource-policy: keep  # as the volumes are kept
+{{- with lookup "v1" "Secret" .Release.Namespace (printf "%s-ca" $name) }}
+data: {{ toJson .data }}
+{{- else }}
+{{- /* Members only manage a CA with this name. */}}
+{{- $ca := genCA "twistedkv CA" 3650 }}
+data:
+  ca.crt: {{ b64enc $ca.Cert }}
+  ca.key: {{ b64enc $ca.Key }}
+{{- end }}
+{{- end }}
