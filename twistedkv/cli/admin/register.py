@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterable
-from contextlib import suppress
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -46,8 +46,14 @@ _KINDS: Final = {
 
 
 async def _ask(channel: Channel, method: Method[Q, R], request: Q) -> R:
-    try:
+    with _explaining_etcd():
         return await channel.unary(method, request, max(channel.timeout_s, _TIMEOUT_S))
+
+
+@contextmanager
+def _explaining_etcd() -> Iterator[None]:
+    try:
+        yield
     except KVError as error:
         if error.code == Code.UNIMPLEMENTED:
             text = "this server runs etcd or a release of twistedkv before 0.4, which does not manage certificates"
@@ -279,6 +285,6 @@ async def renew_connection(channel: Channel, force: bool) -> None:
         raise CommandError(
             "this connection has no certificate; specify --cert, --key and --cacert", Status.BAD_ARGUMENTS
         )
-    with as_command_error(ValueError, status=Status.IO):
+    with _explaining_etcd(), as_command_error(ValueError, status=Status.IO):
         is_renewed = await channel.renewal.renew(force)
     click.echo(f"Renewed {files.cert_file}." if is_renewed else f"{files.cert_file} is not due yet.")

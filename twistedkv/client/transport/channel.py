@@ -121,7 +121,8 @@ class Channel:
         self._links = [_ServerLink(self, endpoint) for endpoint in endpoints]
         self._current = 0  # index of the link in use
         self._closed = False
-        self.renewal = Renewal(self, tls or TLSConfig(), reactor)
+        self._files = tls or TLSConfig()
+        self.renewal = Renewal(self, self._files, reactor)
 
     def only(self, endpoint: Endpoint, patient: bool = True) -> Channel:
         """A channel to one server with the same certificates and user. Close it separately, or use ``async with``."""
@@ -130,7 +131,7 @@ class Channel:
         single.endpoints = (endpoint,)
         single._links = [_ServerLink(single, endpoint)]
         single._current = 0
-        single.renewal = Renewal(single, TLSConfig(), self.reactor)
+        single.renewal = Renewal(single, self._files, self.reactor)  # a nightly backup uses no other channel
         return single
 
     async def unary(self, method: Method[Q, R], request: Q, timeout_s: float | None = None) -> R:
