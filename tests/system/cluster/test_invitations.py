@@ -1,0 +1,425 @@
+"""Members and clients that join with a token, and whose certificates are renewed and revoked."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import re
+import signal
+import ssl
+import subprocess
+import sys
+import time
+from base64 import b64encode
+from collections.abc import Iterator
+from contextlib import ExitStack, closing
+from datetime import UTC, datetime, timedelta
+from http.client import HTTPException, HTTPSConnection
+from pathlib import Path
+from typing import Any
+from unittest import SkipTest
+
+from cryptography import x509
+from twisted.logger import globalLogPublisher
+
+from tests import ROOT
+from tests.support.clients.programs import TWISTD, TWISTEDKVCTL, Ended, run
+from tests.support.documentation import blocks
+from tests.support.servers.case import ServerCase
+from tests.support.servers.cluster import until
+from tests.support.servers.command import CommandProcess
+from tests.support.servers.network import Machine, can_create_namespaces, run_in_new_network
+from tests.support.servers.processes import HANG_S, EtcdProcess, ServerFailed, TwistedkvProcess
+from twistedkv.app.main import run as run_member
+from twistedkv.app.pki.authority import Certificates, own_key, read_certificate
+from twistedkv.app.pki.signing import Issuer
+from twistedkv.client import BlockingClient, Client
+from twistedkv.client.transport.renewal import check_file
+from twistedkv.config.invitations import Token
+from twistedkv.protocols.tls.issued import DER, PEM
+
+READY = "ready to serve client requests"
+REVOKED_S = 5.0  # what the manual promises
+URLS = ("--listen-client-urls=https://127.0.0.1:@C", "--listen-peer-urls=https://127.0.0.1:@P")
+
+
+class Member(CommandProcess):
+    ready_text = READY
+
+    @property
+    def pki(self) -> Path:
+        return self.directory / "data" / "pki"
+
+
+def _die_at_new_step() -> None:
+    """Run a member, and kill it before it saves a file or logs a step of its join for the first time."""
+    steps = Path("steps").absolute()
+    steps.touch()
+
+    def reach(step: str) -> None:
+        if step not in steps.read_text().splitlines():
+            steps.write_text(f"{steps.read_text()}{step}\n")
+            os.kill(os.getpid(), signal.SIGKILL)
+
+    def observe(event: Any) -> None:
+        if event.get("log_namespace", "").endswith(".joining"):
+            reach(event["log_format"])
+
+    sys.addaudithook(lambda event, arguments: reach(Path(arguments[1]).name) if event == "os.rename" else None)
+    globalLogPublisher.addObserver(observe)  # type: ignore[arg-type]
+    run_member()
+
+
+class DyingMember(Member):
+    program = staticmethod(_die_at_new_step)
+
+
+def _environment(home: Path) -> dict[str, str]:
+    others = ("ETCD", "TWISTEDKV", "XDG_CONFIG_HOME")
+    usual = {name: text for name, text in os.environ.items() if not name.startswith(others)}
+    return {**usual, "HOME": str(home), "PYTHONPATH": os.pathsep.join([str(ROOT), str(ROOT / "tap")])}
+
+
+def _flags(pki: Path) -> list[str]:
+    return [f"--cacert={pki}/ca.crt", f"--cert={pki}/client.crt", f"--key={pki}/client.key"]
+
+
+class _Case(ServerCase):
+    def member(self, name: str, *options: str, kind: type[Member] = Member, **variables: str) -> Member:
+        """A member that is not started yet."""
+        member = kind(self.directory / name, ["--data-dir=@D", *URLS, *options], variables)
+        self.addCleanup(member.kill9)
+        return member
+
+    def found(self, *options: str, name: str = "a") -> Member:
+        """Start the first member, to which :meth:`admin` talks."""
+        self.first = self.member(name, f"--name={name}", *options)
+        self.first.start()
+        return self.first
+
+    def attempt(self, *arguments: str, **variables: str) -> Ended:
+        return run(TWISTEDKVCTL, arguments, {**_environment(self.directory), **variables}, self.directory)
+
+    def tkv(self, *arguments: str, **variables: str) -> str:
+        ended = self.attempt(*arguments, **variables)
+        self.assertEqual(ended.status, 0, ended.stderr)
+        return ended.stdout.decode()
+
+    def admin(self, *arguments: str) -> str:
+        return self.tkv(f"--endpoints=https://{self.first.address}", *_flags(self.first.pki), *arguments)
+
+    def invite(self, name: str, *options: str) -> list[str]:
+        """The arguments in the printed line."""
+        return self.admin("member", "invite", name, "--local", *options).split()[1:]
+
+    def login(self, user: str) -> Path:
+        """Invite a user, and return the directory with its files."""
+        self.tkv(*self.admin("user", "invite", user).split()[1:], f"--directory={user}")
+        return self.directory / user
+
+    def learners(self) -> dict[str, bool]:
+        """Whether each member is a learner."""
+        members = json.loads(self.admin("member", "list", "-w", "json"))["members"]
+        return {each.get("name", ""): each.get("isLearner", False) for each in members}
+
+    def issuer(self) -> Issuer:
+        ca = Certificates.at(self.first.pki).ca
+        return Issuer(read_certificate(ca), own_key(ca))
+
+    def assert_fails(self, ended: Ended, fact: str) -> None:
+        self.assertNotEqual(ended.status, 0)
+        self.assertRegex(ended.stderr.decode(), rf"\AError: [^\n]*{fact}[^\n]*\n(Hint: .*\n)?\Z")
+
+    def assert_secret(self, token: str, *output: bytes) -> None:
+        """Neither the output nor any file in the test's directory has the token or its key."""
+        secret = Token.read(token).invitation.secret
+        contents = [*output, *(each.read_bytes() for each in self.directory.rglob("*") if each.is_file())]
+        for form in (token[-50:].encode(), secret, secret.hex().encode(), b64encode(secret)):
+            self.assertFalse(any(form in each for each in contents))
+
+
+class JoinTests(_Case):
+    def test_killed_at_each_step(self) -> None:
+        """The same line finishes a join that was interrupted at every step, and adds only one member."""
+        self.found()
+        joiner = self.member("b", *self.invite("b"), kind=DyingMember)
+        for _ in range(40):
+            try:
+                joiner.start()
+                break
+            except ServerFailed as error:
+                self.assertIn("exit status -9", str(error))
+        self.assertEqual(self.learners(), {"a": False, "b": False})
+        steps = (joiner.directory / "steps").read_text()
+        for step in ("peer.key", "server.crt", "ca.crt", "joined.json", "promoted"):
+            self.assertIn(step, steps)
+
+    def test_new_invitation_after_interruption(self) -> None:
+        """A member that has lost the cluster's response can also finish with another invitation."""
+        self.found()
+        (line := self.directory / "line").write_text(self.invite("b")[1])
+        joiner = self.member("b", f"--join={line}", kind=DyingMember)
+        while "" not in self.learners():
+            self.assertEqual(joiner.run_to_end().returncode, -signal.SIGKILL)
+        line.write_text(self.invite("b")[1])
+        self.patch(joiner, "program", run_member)
+        joiner.start()
+        self.assertEqual(self.learners(), {"a": False, "b": False})
+
+    def test_two_at_once(self) -> None:
+        """Two members join at the same time, although the cluster allows one learner and requires authentication."""
+        self.found("--log-level=debug", "--audit-log=audit")
+        self.admin("user", "add", "root:secret")
+        self.admin("auth", "enable")
+        tokens = [self.invite(name, "--user=root:secret")[1] for name in "bc"]
+        b = self.member("b", f"--join={tokens[0]}", "--log-level=debug", "--audit-log=audit")
+        c = self.member("c", TWISTEDKV_JOIN=tokens[1])
+        for step in (b.spawn, c.spawn, b.wait_until_ready, c.wait_until_ready):
+            step()
+        self.assertEqual(self.admin("member", "list", "--user=root:secret").count(", false"), 3)
+        for token in tokens:
+            self.assert_secret(token)
+
+    def test_replica(self) -> None:
+        """A replica whose line is in a file serves clients and stays a learner, until it starts without --replica."""
+        self.found()
+        line = self.directory / "line"
+        line.write_text(self.admin("member", "invite", "r", "--local", "--replica"))
+        replica = self.member("r", f"--join={line}")
+        replica.start()
+        replica.restart()
+        self.tkv(f"--endpoints=https://{replica.address}", *_flags(replica.pki), "put", "k", "v")
+        self.assertEqual(self.learners(), {"a": False, "r@replica": True})
+        line.write_text(line.read_text().replace("--replica", ""))
+        replica.restart()
+        self.assertEqual(self.learners(), {"a": False, "r": False})
+
+    def test_bad_tokens(self) -> None:
+        """A token that is used, expired, cut off, foreign or of the other kind gets one line, without the token."""
+        stranger = self.found(name="x")
+        foreign = [self.invite("b")[1], self.admin("user", "invite", "ann").split()[2]]
+        stranger.kill9()
+        self.found()
+        used = [self.invite("b")[1], self.admin("user", "invite", "ann").split()[2]]
+        self.member("b", "--join", used[0]).start()
+        self.tkv("login", used[1], "--directory=ann")
+
+        def changed(token: str, expired: bool) -> str:
+            invitation = Token.read(token).invitation
+            invitation.endpoints[:] = [f"https://{self.first.address}"]
+            if expired:
+                key, hour = x509.load_der_x509_certificate(invitation.certificate).public_key(), timedelta(hours=1)
+                invitation.certificate = self.issuer().invite(key, datetime.now(UTC) - hour, hour).public_bytes(DER)
+            return Token(invitation).text
+
+        for fact, (member, user) in {
+            "already used": used,
+            "expired": [changed(each, expired=True) for each in used],
+            "cut off": [each[:-3] for each in used],
+            "another cluster": [changed(each, expired=False) for each in foreign],
+            "invitation of a": used[::-1],
+        }.items():
+            refused = self.member("c", "--join", member).run_to_end()
+            self.assertEqual(refused.returncode, 2)
+            self.assertRegex(refused.stderr, rf"\A(\d{{4}}-.*\n)*twistedkv: .*{fact}.*\n\Z")  # after the log
+            self.assert_fails(ended := self.attempt("login", user, "--directory=again"), fact)
+            for token in used:
+                self.assert_secret(token, (refused.stdout + refused.stderr).encode(), ended.stderr)
+        self.tkv(*self.admin("user", "invite", "bob").split()[1:], "--directory=again")  # the failures do not block it
+        self.assert_fails(self.attempt(*self.admin("user", "invite", "eve").split()[1:], "--directory=ann"), "already")
+
+    def test_misplaced_token(self) -> None:
+        """No program repeats a token that it gets in the wrong place."""
+        self.found()
+        token = self.invite("b")[1]
+        admin = (f"--endpoints=https://{self.first.address}", *_flags(self.first.pki))
+        for program, *arguments in (
+            (TWISTEDKVCTL, token),
+            (TWISTEDKVCTL, "--debug", "login", token),
+            (TWISTEDKVCTL, "--debug", *admin, "member", "invite", token),
+            (TWISTEDKVCTL, *admin, "member", "remove", token),
+            (TWISTEDKVCTL, *admin, "certs", "revoke", token),
+            (TWISTD, "-n", "twistedkv", token),
+            (TWISTD, "-n", "twistedkv", "--join", token, "--standby"),
+        ):
+            ended = run(program, arguments, _environment(self.directory), self.directory)  # type: ignore[arg-type]
+            self.assertNotEqual(ended.status, 0)
+            self.assert_secret(token, ended.stdout, ended.stderr)
+
+    def test_other_authorities(self) -> None:
+        """etcd, and a member with the user's own certificates, say why the commands do not apply."""
+        etcd, own = self.start(EtcdProcess, TwistedkvProcess)
+        own.peer_tls = own.tls
+        own.restart()
+        for server, fact in ((etcd, "etcd"), (own, "--cert-file")):
+            assert server.tls
+            flags = (f"--endpoints={server.endpoint}", *_flags(server.tls.ca.parent))
+            for command in ("member invite b", "user invite u", "certs list", "certs revoke u", "certs renew"):
+                self.assert_fails(self.attempt(*flags, *command.split()), fact)
+
+
+class ClientTests(_Case):
+    def test_login(self) -> None:
+        """A token in an argument, a file or a variable leaves a profile whose certificate names its user."""
+        self.found("--audit-log=audit", "--log-level=debug")
+        lines = {name: self.admin("user", "invite", name) for name in ("root", "ann", "bob")}
+        (self.directory / "line").write_text(lines["ann"], "utf-16")
+        ended = self.attempt("--debug", *lines["root"].split()[1:])
+        self.tkv("login", "./line")
+        self.tkv("login", TWISTEDKVCTL_INVITATION=lines["bob"])
+        for command in ("role add w", "role grant-permission w readwrite k", "user grant-role ann w", "auth enable"):
+            self.tkv("--profile=root", *command.split())
+        self.tkv("--profile=ann", "put", "k", "v")
+        self.assert_fails(self.attempt("put", "k", "v"), "permission denied")
+        self.assertIn("bob", self.tkv("whoami"))
+        self.assert_fails(self.attempt("--profile=ann", "user", "invite", "root"), "(administrator|denied)")
+        self.assertRegex(self.tkv("--profile=root", "certs", "list"), r"ann\W+client\W+\w{8}.*valid")
+        self.assert_secret(lines["root"].split()[2], ended.stdout, ended.stderr)
+
+    def age(self, files: Path) -> x509.Certificate:
+        """Give a client a certificate that is due, and that nobody has asked about lately."""
+        pair = Certificates.at(files).client
+        now = read_certificate(pair)
+        old = self.issuer().issue(now.subject, now.public_key(), datetime.now(UTC) - timedelta(days=300))
+        pair.certificate.write_bytes(old.public_bytes(PEM))
+        os.utime(check_file(pair.certificate), (0, 0))
+        return old
+
+    def test_renewal(self) -> None:
+        """Commands and both Python clients renew a certificate that is due, and their calls do not notice."""
+        url, files = f"https://{self.found().address}", self.login("shop")
+        pair = Certificates.at(files).client
+        tls: Any = {"ca_file": files / "ca.crt", "cert_file": pair.certificate, "key_file": pair.key}
+
+        def values() -> Iterator[bytes]:
+            """Values to write until the renewal is over, and a little longer."""
+            end_s = time.monotonic() + HANG_S
+            while not check_file(pair.certificate).stat().st_mtime and time.monotonic() < end_s:
+                yield os.urandom(8)
+            yield from (b"%d" % number for number in range(20))
+
+        def blocking() -> None:
+            with BlockingClient(url, **tls) as kv, kv.watch("k") as changes:
+                for value in values():
+                    kv.put("k", value)
+                    self.assertEqual(next(changes).value, value)
+
+        async def awaiting() -> None:
+            async with Client(url, **tls) as kv, kv.watch("k") as changes:
+                each_change = aiter(changes)
+                for value in values():
+                    await kv.put("k", value)
+                    self.assertEqual((await anext(each_change)).value, value)
+
+        with BlockingClient(url, **tls) as kv:
+            for number in range(20):  # so that a snapshot takes longer than a renewal
+                kv.put(f"large/{number}", bytes(1_000_000))
+        for name, use in {
+            "blocking": blocking,
+            "asyncio": lambda: asyncio.run(awaiting()),
+            "put": lambda: self.tkv("put", "k", "v"),
+            "health": lambda: self.tkv("endpoint", "health"),
+            "timer": lambda: self.tkv("certs", "renew"),
+            "snapshot": lambda: self.tkv("snapshot", "save", "backup"),
+        }.items():
+            old = self.age(files)
+            use()
+            self.assertGreater(read_certificate(pair).not_valid_after_utc, old.not_valid_after_utc, name)
+        new = read_certificate(pair)
+        self.tkv("certs", "renew")
+        self.assertEqual(read_certificate(pair), new)
+        self.tkv("certs", "renew", "--force")
+        self.assertNotEqual(read_certificate(pair), new)
+
+    def connect(self, port: int, files: Path, name: str = "client") -> HTTPSConnection:
+        context = ssl.create_default_context(cafile=files / "ca.crt")
+        context.load_cert_chain(files / f"{name}.crt", files / f"{name}.key")
+        connection = HTTPSConnection("127.0.0.1", port, context=context, timeout=HANG_S)
+        self.addCleanup(connection.close)
+        return connection
+
+    def test_revocation(self) -> None:
+        """All members shut out a revoked client and a removed member, also a member that was down at that time."""
+        a = self.found("--max-learners=2")
+        b, c = (self.member(name, *self.invite(name)) for name in "bc")
+        gone = self.member("gone", *self.invite("gone", "--replica"))  # so that a quorum remains
+        for member in (gone, b, c):
+            member.start()
+        shop, other = self.login("shop"), self.login("other")
+
+        def doors(member: Member) -> list[HTTPSConnection]:
+            clients = [self.connect(member.port, each) for each in (shop, gone.pki)]
+            return [*clients, self.connect(member.peer_port, gone.pki, "peer")]
+
+        opened = [*doors(a), *doors(b)]
+        self.assertTrue(all(map(_is_served, opened)))
+        c.kill9()
+        gone.kill9()
+        self.admin("certs", "revoke", "shop")
+        self.admin("member", "remove", re.findall(r"(\w+), \w+, gone@", self.admin("member", "list"))[0])
+        until("the open connections are closed", lambda: not any(map(_is_served, opened)), REVOKED_S)
+        c.start()
+        for member in (c, a, b):
+            self.assertEqual([_is_served(each) for each in doors(member)], [False] * 3)
+            self.assertTrue(_is_served(self.connect(member.port, other)))
+        self.assertRegex(self.admin("certs", "list"), "shop.*revoked")
+        self.assert_fails(self.attempt("--profile=shop", "get", "k"), "revoked")
+
+
+def _is_served(connection: HTTPSConnection) -> bool:
+    try:
+        connection.request("GET", "/version")
+        with closing(connection.getresponse()) as response:
+            return bool(response.read()) and response.status == 200
+    except (OSError, HTTPException):
+        connection.close()
+        return False
+
+
+class MachineTests(ServerCase):
+    def test_manual(self) -> None:
+        """The manual's commands make a cluster of three machines in a minute, also if the first began on loopback."""
+        if not can_create_namespaces():
+            raise SkipTest("only root can create network namespaces")
+        refusal, members, taken_s = run_in_new_network(_follow_manual, self.directory)
+        self.assertIn("--address", refusal)
+        for number, name in enumerate("abc", 1):
+            self.assertIn(f"{name}, https://10.98.{number}.2:2380, https://10.98.{number}.2:2379, false", members)
+        self.assertLess(taken_s, 60)
+
+
+def _follow_manual(directory: Path) -> tuple[str, str, float]:
+    """Returns what a member on loopback says to an invitation, the final members, and the time that they took."""
+    start, invite = [each.code for each in blocks((ROOT / "docs" / "certificates.md").read_text())][:2]
+    invite = invite.splitlines()[0].removeprefix("$ ")
+    machines = {name: Machine(number) for number, name in enumerate("abc", 1)}
+
+    def options(name: str) -> dict[str, Any]:
+        (home := directory / name).mkdir(exist_ok=True)
+        path = os.pathsep.join([str(Path(sys.executable).parent), os.environ["PATH"]])
+        return {"cwd": home, "env": {**_environment(home), "PATH": path}, "stdin": subprocess.DEVNULL, "text": True}
+
+    def command(name: str, line: str) -> subprocess.CompletedProcess[str]:
+        return machines[name].run(subprocess.run, line.split(), capture_output=True, timeout=HANG_S, **options(name))
+
+    def serve(name: str, line: str) -> subprocess.Popen[Any]:
+        with (log := directory / f"{name}.log").open("w") as file:
+            process = machines[name].run(subprocess.Popen, line.split(), stdout=file, stderr=file, **options(name))
+        stack.enter_context(process)
+        stack.callback(process.kill)
+        until(f"{name} is ready", lambda: READY in log.read_text() or process.poll() is not None, HANG_S)
+        assert process.returncode is None, log.read_text()
+        return process
+
+    with ExitStack() as stack:
+        local = serve("a", start.partition("--address")[0])
+        refusal = command("a", invite).stderr
+        local.terminate()
+        local.wait(HANG_S)
+        start_s = time.monotonic()
+        serve("a", start.replace("10.0.0.1", machines["a"].address))
+        for name in "bc":
+            serve(name, command("a", invite.replace(" b", f" {name}")).stdout)
+        taken_s = time.monotonic() - start_s
+        return refusal, command("c", "tkv member list").stdout, taken_s
