@@ -16,7 +16,6 @@ from twistedkv.api.v2.access import basic_credentials
 from twistedkv.api.v2.interfaces import V2Request
 from twistedkv.errors import Code
 from twistedkv.pb import methods as api
-from twistedkv.pb.certificates_pb2 import AdoptRequest
 from twistedkv.pb.rpc_pb2 import DeleteRangeRequest, PutRequest, TxnRequest
 from twistedkv.protocols.http import Answer
 from twistedkv.protocols.rpc import Call, CallObserver, Peer
@@ -147,7 +146,7 @@ def _keys(request: Message) -> Iterator[bytes]:
         yield request.key
         if request.range_end:
             yield request.range_end
-    elif not isinstance(request, AdoptRequest) and (key := getattr(request, "key", b"")):  # Adopt has a private key
+    elif key := getattr(request, "key", b""):
         yield key
 
 

@@ -198,10 +198,10 @@ class RotateRequest(_message.Message):
     def __init__(self, finishes: _Optional[bool] = ..., is_forced: _Optional[bool] = ...) -> None: ...
 
 class AdoptRequest(_message.Message):
-    __slots__ = ("key",)
-    KEY_FIELD_NUMBER: _ClassVar[int]
-    key: bytes
-    def __init__(self, key: _Optional[bytes] = ...) -> None: ...
+    __slots__ = ("private_key",)
+    PRIVATE_KEY_FIELD_NUMBER: _ClassVar[int]
+    private_key: bytes
+    def __init__(self, private_key: _Optional[bytes] = ...) -> None: ...
 
 class RegisterResponse(_message.Message):
     __slots__ = ("header", "authority", "issued", "waiting_for", "outsiders")

@@ -75,7 +75,7 @@ class AuditTests(SynchronousTestCase):
 
     def test_key_of_the_ca(self) -> None:
         """The CA's private key is not mistaken for a key of the store."""
-        line = self.end("/twistedkv.Certificates/Adopt", AdoptRequest(key=b"secret"))
+        line = self.end("/twistedkv.Certificates/Adopt", AdoptRequest(private_key=b"secret"))
         self.assertEqual(line, {"user": "ann", "method": "Certificates/Adopt", "result": "OK"})
 
     def test_reads(self) -> None:

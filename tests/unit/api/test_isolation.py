@@ -62,7 +62,7 @@ class CertificateIsolationTests(SynchronousTestCase):
             "List": pb.ListRequest(),
             "Revoke": pb.RevokeRequest(certificate=self.bob.public_bytes(DER)),
             "Rotate": pb.RotateRequest(),
-            "Adopt": pb.AdoptRequest(key=key_pem(self.issuer.key)),
+            "Adopt": pb.AdoptRequest(private_key=key_pem(self.issuer.key)),
         }
         self.assertEqual({*requests, "Renew"}, set(pb.DESCRIPTOR.services_by_name["Certificates"].methods_by_name))
         last_index = self.member.node.log.last_index

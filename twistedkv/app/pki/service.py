@@ -261,7 +261,7 @@ class CertificateService:
     async def _adopt(self, call: Call) -> bytes:
         self._check_administrator(call)
         try:
-            await self._begin(pb.AdoptRequest.FromString(call.message).key)
+            await self._begin(pb.AdoptRequest.FromString(call.message).private_key)
         except ValueError as error:
             raise _invalid(f"the CA cannot be used: {error}") from error
         return self._status(())

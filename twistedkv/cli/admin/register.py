@@ -203,7 +203,7 @@ async def adopt(channel: Channel, directory: str | None) -> None:
     if not all(each.secure for each in channel.endpoints) or settings().insecure_skip_tls_verify:
         raise CommandError("the CA's key is only sent over TLS, to a verified server", Status.BAD_ARGUMENTS)
     key = Path(directory, "ca.key").read_bytes() if directory else b""
-    response = await _ask(channel, methods.ADOPT, pb.AdoptRequest(key=key))
+    response = await _ask(channel, methods.ADOPT, pb.AdoptRequest(private_key=key))
     click.echo("The members renew their certificates and the CA from now on.")
     _warn_of_outsiders(response)
 

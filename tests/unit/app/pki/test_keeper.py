@@ -70,11 +70,13 @@ class BeginningTests(KeeperCase):
         """The CA's key reaches all members only when it is given to one, and then they renew their certificates."""
         self.found(with_key=())
         self.assertIn("adopt", self.refused("Invite", self.invitation("shop")))
-        self.refused("Adopt", pb.AdoptRequest(key=key_pem(new_key())))
-        self.refused("Adopt", pb.AdoptRequest(key=b"x"), code=Code.INVALID_ARGUMENT)
+        self.refused("Adopt", pb.AdoptRequest(private_key=key_pem(new_key())))
+        self.refused("Adopt", pb.AdoptRequest(private_key=b"x"), code=Code.INVALID_ARGUMENT)
         self.jump(days=300)
         self.assert_not_begun()
-        self.assertEqual(self.answer("Adopt", pb.AdoptRequest(key=self.ca.key.read_bytes()), at=2).outsiders, [])
+        self.assertEqual(
+            self.answer("Adopt", pb.AdoptRequest(private_key=self.ca.key.read_bytes()), at=2).outsiders, []
+        )
         for keeper in self.keepers.values():
             self.assertGreater(min(each.not_valid_before_utc for each in keeper.files.certificates()), BEGIN)
 
@@ -250,7 +252,7 @@ class RotationTests(KeeperCase):
     def test_keys_stay_secret(self) -> None:
         """The keys of the CAs are in no log entry, database or response."""
         self.user("shop")
-        self.answer("Adopt", pb.AdoptRequest(key=self.ca.key.read_bytes()))
+        self.answer("Adopt", pb.AdoptRequest(private_key=self.ca.key.read_bytes()))
         self.answer("Rotate", ROTATE)
         self.until_stage(pb.CLIENTS)
         self.renewed(self.user("ann"))
