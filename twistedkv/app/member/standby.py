@@ -11,7 +11,7 @@ from enum import Enum
 from typing import Final
 
 from twisted.application.service import Service
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import deferLater
 from twisted.logger import Logger
@@ -21,11 +21,14 @@ from twistedkv.api.standby import StandbyEndpoints, refused_methods
 from twistedkv.app.data.preloader import KeyPreloader
 from twistedkv.app.data.urls import without_password
 from twistedkv.app.data.wal import wal_database
+from twistedkv.app.member.certificates import share_authority
 from twistedkv.app.member.ports import ClientPorts
+from twistedkv.app.pki.authority import CertificateFileError
 from twistedkv.config.options import Config
 from twistedkv.reactor import Reactor
 from twistedkv.server.metrics.metrics import Metrics
 from twistedkv.server.persistence.worker import StorageWorker
+from twistedkv.server.repeatederror import RepeatedError
 from twistedkv.state.apply import META_INSTALLED
 from twistedkv.storage.backend import BackendError
 from twistedkv.storage.postgresql.dialect import WAL_LOCK
@@ -34,6 +37,7 @@ from twistedkv.storage.postgresql.lockmonitor import LockMonitor
 
 CHECK_INTERVAL_S: Final = 0.5
 RECONNECT_CHECKS: Final = 6  # a process that still runs, but has lost its sessions, has locked the WAL again by then
+_AUTHORITY_S: Final = 10.0  # between two looks at the CA in the database
 
 _log = Logger()
 
@@ -58,6 +62,8 @@ class StandbyService(Service):
         if database is None:
             raise BackendError(f"--standby requires a PostgreSQL database, not {without_password(config.storage)}")
         self.preloader: KeyPreloader | None = None
+        self._config = config
+        self._following: Deferred[None] | None = None
         self._reactor = reactor
         self._ports = ports
         self._metrics = metrics
@@ -68,7 +74,7 @@ class StandbyService(Service):
     def startService(self) -> Deferred[None]:
         """The Deferred fires when this process must serve the member."""
         super().startService()
-        return Deferred.fromCoroutine(self._standby.wait())
+        return Deferred.fromCoroutine(self._wait())
 
     def stopService(self) -> Deferred[None] | None:
         """Close the client ports and the connection for loading the keys, if this process had to wait."""
@@ -78,7 +84,29 @@ class StandbyService(Service):
             return None
         return self._ports.stop().addCallback(lambda _: Deferred.fromCoroutine(preloader.stop()))
 
+    async def _wait(self) -> None:
+        try:
+            await self._standby.wait()
+        finally:
+            if self._following is not None:
+                self._following.cancel()
+
+    async def _follow_authority(self) -> None:
+        """If the other process replaces the CA, probes and clients must still be able to ask this one."""
+        last = RepeatedError()
+        while True:
+            await deferLater(self._reactor, _AUTHORITY_S)
+            try:
+                await share_authority(self._config, self._reactor)
+            except BackendError:
+                pass  # Standby logs that the database is away
+            except (CertificateFileError, OSError) as error:
+                if last.is_new(error):
+                    _log.warn("cannot update the certificates, will retry: {error}", error=error)
+
     def _begin_waiting(self) -> None:
+        self._following = Deferred.fromCoroutine(self._follow_authority())
+        self._following.addErrback(lambda failure: failure.trap(CancelledError))
         self.preloader = KeyPreloader(self._replica, StorageWorker(self._reactor), self._reactor)
         self.preloader.start()
         ports, methods, metrics = self._ports, refused_methods(), self._metrics
