@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import subprocess
 import sys
 from collections.abc import Mapping, Sequence
@@ -74,6 +75,7 @@ class Member(OwnCertificatesProcess):
     def _shared_options(self) -> list[str]:
         return [
             *("--name", self.name, "--data-dir", str(self.data), *self.options),
+            "--election-timeout=5000",  # or a busy machine has an election, which fails writes
             *("--listen-client-urls", self.endpoint, "--advertise-client-urls", self.endpoint),
             *("--listen-peer-urls", self.peer_url, "--initial-advertise-peer-urls", self.peer_url),
         ]
@@ -190,7 +192,9 @@ class ManagedCase(CommandCase):
             return text.count("written") > before + 2 or "failed" in text or "Traceback" in text
 
         until("the client writes", has_news)
-        self.assertNotRegex(self._writes.read_text(), "(?m)^(failed|Traceback).*")
+        failures = re.findall("(?m)^(?:failed|Traceback).*", self._writes.read_text())
+        if failures:
+            self.fail("\n".join([f"{failures} on {self.now:%F}", *(each.log_tail() for each in self.members)]))
 
     def wait_until_valid(self, days: int, clients: Sequence[Path] = ()) -> None:
         """Wait until the certificates of these clients and of the members that run last for this many more days."""
