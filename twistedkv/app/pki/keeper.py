@@ -244,9 +244,10 @@ class Keeper(PeriodicTask):
         self._refresh()
         if not all(map(self.files.issuer, authorities)):
             # The new CA's creator is gone before anything was signed with it, or a restore has lost its key.
-            if self._member.is_leader and (stage == TRUSTING or all_answered) and self.files.issuer(authorities[0]):
+            is_lost = stage == TRUSTING or all_answered or (stage == CLIENTS and self.register.authority.is_forced)
+            if self._member.is_leader and is_lost and self.files.issuer(authorities[0]):
                 return await self._create_authority()
-            raise refusal("no other member has sent the CA's key yet")
+            raise refusal("no other member has sent the CA's key yet; if it is lost, run `tkv certs rotate-ca --force`")
         newest = authorities[-1]
         if self._reported != authorities:
             await self._share()
@@ -273,8 +274,11 @@ class Keeper(PeriodicTask):
             await self.propose(records)
             _log.info("the replacement of the CA is in stage {stage}", stage=Stage.Name(register.authority.stage))
         old = [each for each in register.all_issued() if each.expires < now.timestamp() - _FORGET_S]
-        if forgotten := [each for each in old if not (each.is_revoked or self._is_shared(each))][:MAX_RECORDS]:
-            await self.propose(Record(issued=each, is_deleted=True) for each in forgotten)
+        await self._forget([each for each in old if not (each.is_revoked or self._is_shared(each))])
+
+    async def _forget(self, issued: Sequence[Issued]) -> None:
+        for start in range(0, len(issued), MAX_RECORDS):
+            await self.propose(Record(issued=each, is_deleted=True) for each in issued[start : start + MAX_RECORDS])
 
     async def _begin_if_due(self) -> None:
         """Begin the register to replace a CA that is due, unless its key was kept away from a member."""
@@ -303,6 +307,8 @@ class Keeper(PeriodicTask):
         self.issuer(for_client=True)
         await propose_level(self._member.state.applier, self._member.requests.proposer, CERTIFICATE_REGISTER)
         if not self.is_managed:
+            if common_name(authorities[0]) == CA_NAME:  # so it is not the successor of a CA in a restored register
+                await self._forget([each for each in self.register.all_issued() if not each.is_revoked])
             await self._set_authorities(authorities)
             _log.info("the cluster manages its certificates from now on")
 
