@@ -130,8 +130,12 @@ def _save(files: TLSConfig, response: RenewResponse) -> None:
 
     from twistedkv.protocols.tls.issued import PEM_KEY, with_authorities
 
-    with open(files.key_file, "rb") as key:
-        fcntl.flock(key, fcntl.LOCK_EX)  # other programs may use the same files
+    if files.trusted_ca_file and os.path.samefile(files.trusted_ca_file, files.cert_file):
+        raise ValueError(f"{files.cert_file} also has the CAs; move them to a file of their own")
+    # Other programs may use the same files. NFS only locks a file that is open for writing, and may have no locks.
+    with open(files.key_file, "r+b" if os.access(files.key_file, os.W_OK) else "rb") as key:
+        with suppress(OSError):
+            fcntl.flock(key, fcntl.LOCK_EX)
         if files.trusted_ca_file:
             ours = x509.load_pem_x509_certificates(response.authorities)
             _replace(files.trusted_ca_file, with_authorities(Path(files.trusted_ca_file).read_bytes(), ours))

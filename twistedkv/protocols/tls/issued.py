@@ -6,6 +6,7 @@ A renewal keeps the key, so the key's ID stands for all certificates of its hold
 from __future__ import annotations
 
 import re
+from base64 import b64decode
 from collections.abc import Iterable
 from functools import lru_cache
 from typing import Final
@@ -30,6 +31,7 @@ INVITED: Final = x509.NameAttribute(x509.NameOID.ORGANIZATIONAL_UNIT_NAME, "twis
 PEM: Final = serialization.Encoding.PEM
 DER: Final = serialization.Encoding.DER
 PEM_KEY: Final = re.compile(rb"-----BEGIN [A-Z ]*PRIVATE KEY-----.+?-----END [A-Z ]*PRIVATE KEY-----\n?", re.DOTALL)
+_PEM_CERTIFICATE: Final = re.compile(rb"-----BEGIN CERTIFICATE-----(.+?)-----END CERTIFICATE-----\r?\n?", re.DOTALL)
 
 Key = CertificateIssuerPrivateKeyTypes
 
@@ -56,9 +58,15 @@ def is_our_authority(certificate: x509.Certificate) -> bool:
 
 
 def with_authorities(trusted: bytes, ours: Iterable[x509.Certificate]) -> bytes:
-    """A CA file in which ``ours`` replace the CAs of twistedkv. Other CAs that somebody has added to it stay."""
-    others = [each for each in x509.load_pem_x509_certificates(trusted) if not is_our_authority(each)]
-    return b"".join(each.public_bytes(PEM) for each in (*ours, *others))
+    """A CA file in which ``ours`` replace the CAs of twistedkv. All else that it has stays as it is."""
+
+    def kept(block: re.Match[bytes]) -> bytes:
+        # Others are not parsed, because cryptography objects to some public CAs, whose serial number is 0.
+        content = b64decode(block[1])
+        is_ours = CA_NAME.encode() in content and is_our_authority(x509.load_der_x509_certificate(content))
+        return b"" if is_ours else block[0]
+
+    return b"".join(each.public_bytes(PEM) for each in ours) + _PEM_CERTIFICATE.sub(kept, trusted)
 
 
 @lru_cache(maxsize=4096)

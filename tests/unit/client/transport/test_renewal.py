@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import errno
+import fcntl
 import os
 from pathlib import Path
 from typing import Any
@@ -58,8 +60,9 @@ class RenewalTests(SynchronousTestCase):
         self.assertEqual((self.clock.getDelayedCalls(), is_check_due(self.files)), ([], False))
 
     def test_renews_once(self) -> None:
-        """The files are replaced and used at once. They keep their mode, and the CAs that others have added."""
-        added = authority(self.home / "other").certificate.read_bytes()
+        """The files are replaced and used at once. They keep their mode, and all that others have added."""
+        added = b"# a comment\n" + authority(self.home / "other").certificate.read_bytes()
+        added += b"-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"  # one that cryptography refuses
         self.ca.write_bytes(self.ca.read_bytes() + added)
         self.certificate.chmod(0o640)
         self.start()
@@ -74,6 +77,25 @@ class RenewalTests(SynchronousTestCase):
         self.key.write_bytes(self.certificate.read_bytes() + key)
         self.successResultOf(Renewal(self, TLSConfig(str(self.key), str(self.key)), self.clock).renew())
         self.assertEqual(self.key.read_bytes(), b"new\n" + key)
+
+    def test_all_in_one_file(self) -> None:
+        """A file with the certificate, its key and the CA is refused, and stays usable."""
+        self.key.write_bytes(content := self.certificate.read_bytes() + self.key.read_bytes() + self.ca.read_bytes())
+        files = TLSConfig(str(self.key), str(self.key), str(self.key))
+        self.failureResultOf(Renewal(self, files, self.clock).renew(), ValueError)
+        self.assertEqual(self.key.read_bytes(), content)
+
+    def test_without_locks(self) -> None:
+        """The lock is requested on a writable file, as NFS needs it, and its failure does not prevent the renewal."""
+        writable = []
+
+        def flock(file: Any, operation: int) -> None:
+            writable.append(file.writable())
+            raise OSError(errno.ENOLCK, "no locks available")
+
+        self.patch(fcntl, "flock", flock)
+        self.successResultOf(self.renewal.renew())
+        self.assertEqual((writable, self.certificate.read_bytes()), ([True], b"new\n"))
 
     def test_renewed_by_another_process(self) -> None:
         """A changed file is used, also if this process fails to renew."""
