@@ -49,11 +49,12 @@ def replace_file(path: Path, content: bytes, mode: int = 0o600, owner: tuple[int
     with open(temporary, "xb", opener=opener) as file:
         file.write(content)
         file.flush()
+        # Not by name: if root does this in a user's directory, that user could put a link there first.
+        for user, group in ((-1, owner[1]), (owner[0], -1)) if owner else ():  # only root can change the user
+            with suppress(OSError):  # EINVAL in a container that lacks this ID
+                os.fchown(file.fileno(), user, group)
+        os.fchmod(file.fileno(), mode)
         os.fsync(file.fileno())
-    if owner is not None:
-        with suppress(PermissionError):
-            os.chown(temporary, *owner)
-    temporary.chmod(mode)
     temporary.replace(path)
     sync_directory(path.parent)
 

@@ -302,7 +302,9 @@ class Keeper(PeriodicTask):
             self.files.add_keys(each.key for each in given)
         if self.is_managed:
             return
-        if len(authorities) > 1 and not all(map(self.files.issuer, authorities)):
+        # The register and invitations name their CA only by its subject.
+        are_namesakes = len({each.subject for each in authorities}) < len(authorities)
+        if len(authorities) > 1 and (are_namesakes or not all(map(self.files.issuer, authorities))):
             raise refusal("this member trusts two CAs of twistedkv; finish the replacement of the CA first")
         self.issuer(for_client=True)
         await propose_level(self._member.state.applier, self._member.requests.proposer, CERTIFICATE_REGISTER)
