@@ -254,7 +254,8 @@ class Keeper(PeriodicTask):
             self._reported = authorities
         progress = Progress(
             member=me,
-            authority=key_id(newest.public_key()),
+            # A CA from a member whose clock is years ahead must not get beyond the first stage.
+            authority=key_id(newest.public_key()) if newest.not_valid_before_utc <= self.now else "",
             stage=stage,
             keys=[key_id(each.public_key()) for each in self.files.certificates()],
             connected=self._connected_by_old(newest) if stage == CLIENTS else (),
@@ -331,9 +332,9 @@ class Keeper(PeriodicTask):
 
     def _connected_by_old(self, newest: x509.Certificate) -> list[str]:
         """The clients that have connected before they got the new CA. Most programs read their CA file only once."""
-        certificates = map(x509.load_der_x509_certificate, self._connected_clients())
-        old = [each for each in map(described, certificates) if each.issuer != common_name(newest)]
-        return sorted({each.name for each in old if each.issuer.startswith(CA_NAME)})[:MAX_RECORDS]
+        ours, new = CA_NAME.encode(), newest.subject.public_bytes()  # parsing thousands would take too long
+        old = sorted(each for each in self._connected_clients() if ours in each and new not in each)[:MAX_RECORDS]
+        return sorted({common_name(x509.load_der_x509_certificate(each)) or "" for each in old})
 
     def _is_shared(self, issued: Issued) -> bool:
         """Whether another member uses this key."""

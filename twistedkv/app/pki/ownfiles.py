@@ -63,8 +63,10 @@ class OwnFiles:
         """Trust exactly these CAs of twistedkv, and get own certificates from those that ``stage`` prescribes."""
         files, trusted = self._files, self._files.ca.certificate.read_bytes()
         if self.authorities() != list(authorities):
-            replace_file(files.ca.certificate, with_authorities(trusted, authorities))
             self._write_keys([each.key for each in issuers_among(authorities, self.keys())])
+            replace_file(
+                files.ca.certificate, with_authorities(trusted, authorities)
+            )  # last, since it ends the retries
         for pair in files.leaves.values():
             if issuer := self.issuer(signer_of(authorities, stage, for_client=pair is files.client)):
                 reissue(pair, issuer, now, self._days)

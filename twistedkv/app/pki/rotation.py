@@ -95,10 +95,10 @@ def next_stage(
 
 def _needing_old(register: Register, now: datetime) -> Iterable[Issued]:
     """The valid certificates and invitations of clients that the new CA has not issued."""
-    newest = common_name(authorities_of(register.authority)[-1])
+    newest, now_s = common_name(authorities_of(register.authority)[-1]), now.timestamp()
     return (
         each
         for each in register.all_issued()
-        if each.use not in (Issued.SERVER, Issued.PEER) and each.issuer != newest and each.expires > now.timestamp()
+        if each.use not in (Issued.SERVER, Issued.PEER) and each.issuer != newest and each.expires > now_s
         if not (each.member or each.is_revoked or each.redeemed_by)
     )

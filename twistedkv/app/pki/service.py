@@ -24,7 +24,7 @@ from twistedkv.api.services.builder import response_headers
 from twistedkv.api.services.replies import replying
 from twistedkv.app.pki.keeper import INTERVAL_S, Keeper, described
 from twistedkv.app.pki.others import refusal
-from twistedkv.app.pki.rotation import INVITATIONS, name_of, waiting_for
+from twistedkv.app.pki.rotation import INVITATIONS, MAX_RECORDS, name_of, waiting_for
 from twistedkv.app.pki.signing import is_due, is_signed_by, subject_names, subject_of
 from twistedkv.config.urls import parse_url
 from twistedkv.errors import Code, RPCError
@@ -148,7 +148,9 @@ class CertificateService:
         member = await self._add_member(request.peer_urls, ids[0], invitation.name) if is_member else None
         if self._register.revoked.intersection([invitation.key, *ids]):  # meanwhile
             raise refusal(_USED)
-        await keeper.propose(pb.Record(issued=described(each, member)) for each in certificates)
+        # With the invitation's record, this fails if a revocation, which cannot know these keys yet, comes first.
+        issued = [self._register.issued(invitation.key), *(described(each, member) for each in certificates)]
+        await keeper.propose(pb.Record(issued=each) for each in issued if each)
         response = pb.RedeemResponse(
             certificates=[each.public_bytes(PEM) for each in certificates],
             authorities=self._authorities(),
@@ -222,12 +224,19 @@ class CertificateService:
         request = pb.RevokeRequest.FromString(call.message)
         self._check_administrator(call)
         await self._begin()
+        while left := [each for each in self._to_revoke(request) if not each.is_revoked]:
+            await self._keeper.propose(map(revocation, left[:MAX_RECORDS]))
+        return self._status(self._to_revoke(request))
+
+    def _to_revoke(self, request: pb.RevokeRequest) -> list[pb.Issued]:
         name = request.name
         if request.certificate:
             try:
                 given = described(x509.load_der_x509_certificate(request.certificate))
             except ValueError as error:
                 raise _invalid("this is not a certificate") from error
+            if any(given.key == key_id(each.public_key()) for each in self._keeper.authorities()):
+                raise refusal("this is the certificate of the CA; `tkv certs rotate-ca` replaces it")
             found = [self._register.issued(given.key) or given]
         else:
             known = self._register.all_issued()
@@ -240,9 +249,7 @@ class CertificateService:
         clients = [each for each in found if each.key not in in_use and each.member not in members]
         if len(clients) < len(found) and all(each.redeemed_by for each in clients):
             raise refusal(f"this is a certificate of member {found[0].name}; `tkv member remove` revokes it")
-        records = [revocation(each) for each in clients]
-        await self._keeper.propose(records)
-        return self._status(each.issued for each in records)
+        return clients
 
     async def _rotate(self, call: Call) -> bytes:
         request = pb.RotateRequest.FromString(call.message)

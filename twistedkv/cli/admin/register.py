@@ -239,7 +239,8 @@ async def rotate_ca(channel: Channel, force: bool, yes: bool, timeout_s: float) 
             is_ready = stage == pb.CLIENTS and (force or not status.waiting_for)
             if stage != pb.TRUSTING and status.waiting_for:
                 await _renew_own(channel, status)
-            if (is_ready and not status.authority.finishes) or (force and stage == pb.SERVERS):
+            is_told = status.authority.is_forced if force else status.authority.finishes
+            if (is_ready and not is_told) or (force and stage == pb.SERVERS):
                 if stage == pb.CLIENTS and not yes and sys.stdin.isatty():
                     _confirm(force)
                 await _ask(channel, methods.ROTATE, pb.RotateRequest(finishes=True, is_forced=force))

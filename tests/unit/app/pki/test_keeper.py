@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from datetime import timedelta
 
 from cryptography import x509
@@ -200,6 +201,24 @@ class RotationTests(KeeperCase):
         self.jump(days=2 * 365 - 46)
         self.assertEqual(self.waiting(), ["member m3 (not running)"])
         self.jump(days=2)
+        self.assert_replaced()
+
+    def test_wrong_clock(self) -> None:
+        """A leader whose clock is years ahead cannot give the others a CA that is not valid yet."""
+        self.answer("Adopt", ADOPT)
+        leader, ahead_s = self.stations[1].member, 3630 * 86_400
+        leader.host = replace(leader.host, wall_s=lambda: self.now.timestamp() + ahead_s)
+        self.run_for(15.0)
+        self.assertEqual((self.register.authority.stage, self.issuers(2)), (pb.TRUSTING, [self.old.subject] * 3))
+
+    def test_old_key_after_a_failed_write(self) -> None:
+        """The old CA's key is dropped even if the first attempts to write the file fail."""
+        self.answer("Rotate", ROTATE)
+        self.until_stage(pb.CLIENTS)
+        (obstacle := self.home(2) / "ca.key.new").mkdir()
+        self.answer("Rotate", FINISH)
+        self.run_for(10.0)
+        obstacle.rmdir()
         self.assert_replaced()
 
     def test_creator_is_lost(self) -> None:

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from cryptography import x509
+from twisted.internet.defer import Deferred
 
 from tests.support.keepers import BEGIN, NEW_URL, KeeperCase, id_of, own_options, peer_with, redemption
 from tests.support.wires import removed
@@ -21,7 +24,7 @@ from twistedkv.protocols.tls.issued import (
     names_its_user,
     new_key,
 )
-from twistedkv.state.cluster.register import RegisterChangedError
+from twistedkv.state.cluster.register import RegisterChangedError, revocation
 
 INVALID, DENIED = Code.INVALID_ARGUMENT, Code.PERMISSION_DENIED
 
@@ -100,6 +103,19 @@ class InvitationTests(KeeperCase):
         self.done(*calls)
         self.assertEqual([type(each.error) for each in calls if not each.sent], [RegisterChangedError] * 2)
 
+    def test_revoked_while_redeemed(self) -> None:
+        """If a user is revoked just before its certificate is recorded, it does not get that certificate."""
+        invitation, keeper = self.invite("shop"), self.keepers[1]
+        propose = keeper.propose
+
+        def revoke_first(records: Iterable[pb.Record]) -> Deferred[bytes]:
+            if (known := self.register.issued(id_of(invitation))) and known.redeemed_by:
+                propose([revocation(known)])
+            return propose(records)
+
+        self.patch(keeper, "propose", revoke_first)
+        self.refused("Redeem", redemption([new_key()]), invitation, code=Code.ABORTED)
+
     def test_revoked_when_half_redeemed(self) -> None:
         """An invitation can be revoked if its first use has failed, although it is already bound to keys."""
         invitation, keys = self.invite("d", is_member=True), [new_key() for _ in range(3)]
@@ -137,7 +153,8 @@ class SingleMemberTests(KeeperCase):
         self.answer("Revoke", pb.RevokeRequest(certificate=unseen.public_bytes(DER)))
         for name in ("", "nobody", id_of(bob)[:7], "m1"):
             self.refused("Revoke", pb.RevokeRequest(name=name))
-        self.refused("Revoke", pb.RevokeRequest(certificate=self.keepers[1].files.certificates()[1].public_bytes(DER)))
+        for each in (self.keepers[1].files.certificates()[1], *self.keepers[1].authorities()):
+            self.refused("Revoke", pb.RevokeRequest(certificate=each.public_bytes(DER)))
         self.refused("Revoke", pb.RevokeRequest(certificate=b"x"), code=INVALID)
         self.renewed(bob)
         for each in (*shops, ann, unseen):
