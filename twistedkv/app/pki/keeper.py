@@ -90,7 +90,8 @@ class Keeper(PeriodicTask):
         self._obstacle = why_not_managed(member.config)
         self._seen: dict[bytes, None] = {}  # certificates of clients, not recorded yet
         self._known: set[bytes] = set()  # those that need no record
-        self._revoked = 0  # number of keys in the file
+        self._hour = 0.0  # in which they were seen
+        self._revoked = 0  # number of keys that the contexts refuse
         self._done: object = None  # the situation at the last step that left nothing to do
         self._reported: object = None  # the progress that was last reported
         self._lock = DeferredLock()
@@ -122,9 +123,13 @@ class Keeper(PeriodicTask):
     def check(self) -> None:
         """Do what is due. Revocations do not wait for an earlier step, which may wait for other members."""
         if self._revoked != len(self.register.revoked):
-            self.files.revoke(self.register.revoked)
             self._revoked = len(self.register.revoked)
-            self._refresh()
+            for context in self._contexts:
+                context.revoke(self.register.revoked)
+            try:
+                self.files.revoke(self.register.revoked)
+            except OSError as error:
+                _log.warn("cannot save the revoked keys, which only matters after a restore: {error}", error=error)
         has_work = self._done != self._situation() or (self._seen and self._reported)
         if has_work and not (self._obstacle or self._lock.locked):
             self._stepping = Deferred.fromCoroutine(self._try_step())
@@ -222,6 +227,11 @@ class Keeper(PeriodicTask):
 
     async def _step(self) -> None:
         situation = self._situation()
+        if len(self._known) > _MAX_SEEN or self._hour != self._member.host.wall_s() // _DATES_S:
+            self._known, self._hour = (
+                set(),
+                self._member.host.wall_s() // _DATES_S,
+            )  # the register may have forgotten some
         if self.is_managed:
             await self._follow()
             if self._member.is_leader:
@@ -271,6 +281,9 @@ class Keeper(PeriodicTask):
         register, now = self.register, self.now
         if register.authority.stage == STEADY and is_due(authorities_of(register.authority)[0], now):
             await self._create_authority()
+        *old_ones, newest = authorities_of(register.authority)
+        if register.authority.stage == TRUSTING and now < newest.not_valid_before_utc:
+            return await self._set_authorities(old_ones)  # the clock of its creator was wrong
         if records := next_stage(register, self._cluster.membership.listed(), self.others.connected, now):
             await self.propose(records)
             _log.info("the replacement of the CA is in stage {stage}", stage=Stage.Name(register.authority.stage))

@@ -64,9 +64,7 @@ class OwnFiles:
         files, trusted = self._files, self._files.ca.certificate.read_bytes()
         if self.authorities() != list(authorities):
             self._write_keys([each.key for each in issuers_among(authorities, self.keys())])
-            replace_file(
-                files.ca.certificate, with_authorities(trusted, authorities)
-            )  # last, since it ends the retries
+            replace_file(files.ca.certificate, with_authorities(trusted, authorities))  # last: it ends the retries
         for pair in files.leaves.values():
             if issuer := self.issuer(signer_of(authorities, stage, for_client=pair is files.client)):
                 reissue(pair, issuer, now, self._days)

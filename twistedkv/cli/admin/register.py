@@ -31,6 +31,7 @@ if TYPE_CHECKING:  # slow to import
 
 _TIMEOUT_S: Final = 20.0  # the first command waits for all members
 _POLL_S: Final = 0.5
+_MAX_NAMES: Final = 20
 _STAGES: Final = {
     pb.TRUSTING: "Step 1 of 3: the members get the new CA.",
     pb.CLIENTS: "Step 2 of 3: the clients get the new CA, and certificates from it.",
@@ -235,7 +236,10 @@ async def rotate_ca(channel: Channel, force: bool, yes: bool, timeout_s: float) 
 
     with live(print_news) as display:
         while (stage := status.authority.stage) != pb.STEADY:
-            display([_STAGES[stage], *(f"  waiting for {printable(each.encode())}" for each in status.waiting_for)])
+            names = [printable(each.encode()) for each in status.waiting_for[:_MAX_NAMES]]
+            if more := len(status.waiting_for) - len(names):
+                names.append(f"{more} more, which `tkv certs list` shows")
+            display([_STAGES[stage], *(f"  waiting for {name}" for name in names)])
             is_ready = stage == pb.CLIENTS and (force or not status.waiting_for)
             if stage != pb.TRUSTING and status.waiting_for:
                 await _renew_own(channel, status)
@@ -246,7 +250,7 @@ async def rotate_ca(channel: Channel, force: bool, yes: bool, timeout_s: float) 
                 await _ask(channel, methods.ROTATE, pb.RotateRequest(finishes=True, is_forced=force))
             elif status.waiting_for and channel.reactor.seconds() > end_s:
                 raise CommandError(
-                    f"the old CA is still needed by {printable(', '.join(status.waiting_for).encode())}",
+                    f"the old CA is still needed by {', '.join(names)}",
                     hint="start these members, let these clients run `tkv certs renew` and connect again, or revoke "
                     "them; then run this command again",
                 )

@@ -38,9 +38,9 @@ class CertificateRules:
         common_names: Sequence[str],
         hosts: Sequence[str],
         revoked: Container[int],
-        revoked_keys: Container[str] = (),
+        revoked_keys: frozenset[str] = frozenset(),
     ) -> None:
-        self._revoked_keys = revoked_keys
+        self.revoked_keys = revoked_keys
         self._common_names = common_names
         self._hosts = hosts
         self._revoked = revoked
@@ -55,7 +55,7 @@ class CertificateRules:
         for each in chain:
             if each.serial_number in self._revoked:
                 return f"the certificate {each.serial_number:x} was revoked"
-        if chain and self._revoked_keys and key_id(chain[0].public_key()) in self._revoked_keys:
+        if chain and self.revoked_keys and key_id(chain[0].public_key()) in self.revoked_keys:
             return f"the certificate of {common_name(chain[0])!r} was revoked"
         if not (self._common_names or self._hosts):
             return ""

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import os
 import ssl
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from functools import partial
 from math import inf
@@ -29,7 +29,7 @@ from twisted.python.failure import Failure
 
 from twistedkv.protocols.sockets.poller import Poller
 from twistedkv.protocols.sockets.transport import CLOSING, MOVES, OPEN, WRITABLE, DirectTransport, ProtocolFactory
-from twistedkv.protocols.tls.certificates import CheckedContext, common_name, peer_chain
+from twistedkv.protocols.tls.certificates import CertificateRules, CheckedContext, common_name, peer_chain
 from twistedkv.protocols.tls.contexts import (
     CLIENT_ALPN,
     SERVER_ALPN,
@@ -68,6 +68,7 @@ class ReloadingContext(Generic[Context]):
         self._loaded: list[object] = []
         self._reported: list[object] = []
         self._checked_s = 0.0
+        self._revoked: frozenset[str] = frozenset()
 
     def current(self) -> Context:
         """The context for a new connection. Checks the files at most once a second.
@@ -90,6 +91,11 @@ class ReloadingContext(Generic[Context]):
         """Make the next connection check the files, because this process has just changed them."""
         self._checked_s = -inf
 
+    def revoke(self, keys: Iterable[str]) -> None:
+        """Refuse the keys with these IDs from now on, even if they cannot be written to the file of revoked keys."""
+        self._revoked, self._loaded = frozenset(keys), []
+        self.refresh()
+
     def certificates(self) -> Mapping[str, bytes]:
         """The files with certificates, by name, with the content that new connections use.
 
@@ -103,6 +109,9 @@ class ReloadingContext(Generic[Context]):
 
     def _load(self) -> Context:
         context = self._build()
+        if self._revoked and isinstance(context, CheckedContext):
+            context.rules = context.rules or CertificateRules((), (), ())
+            context.rules.revoked_keys |= self._revoked
         names = (self.config.cert_file, self.config.trusted_ca_file)
         try:
             self._certificates = {name: Path(name).read_bytes() for name in names if name}

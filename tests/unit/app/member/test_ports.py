@@ -124,3 +124,9 @@ class CertificateTests(SynchronousTestCase):
         self.assertEqual(self.ports.certificates(), {read_certificate(ann).public_bytes(DER)})
         renew_certificates(self.home)
         self.assertEqual([bool(self.send(each, PUT)[0].received) for each in (self.made.client, ann)], [False, True])
+
+    def test_revoked_key_without_the_file(self) -> None:
+        """A member that cannot write the file of revoked keys refuses them nevertheless."""
+        ann = issue_user_certificate(self.home, "ann")
+        self.ports._tls.revoke([id_of(read_certificate(ann))])
+        self.assertEqual([bool(self.send(each, PUT)[0].received) for each in (self.made.client, ann)], [True, False])
