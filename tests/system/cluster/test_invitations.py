@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import json
 import os
-import re
 import signal
 import ssl
 import subprocess
@@ -357,7 +356,7 @@ class ClientTests(_Case):
         c.kill9()
         gone.kill9()
         self.admin("certs", "revoke", "shop")
-        self.admin("member", "remove", re.findall(r"(\w+), \w+, gone@", self.admin("member", "list"))[0])
+        self.admin("member", "remove", "gone")
         until("the open connections are closed", lambda: not any(map(_is_served, opened)), REVOKED_S)
         c.start()
         for member in (c, a, b):

@@ -5,6 +5,8 @@ As in etcdctl, each command except ``replace`` sends one request for a change, a
 
 from __future__ import annotations
 
+import re
+from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
@@ -19,6 +21,7 @@ from twistedkv.cli.options import Duration
 from twistedkv.cli.output import quoted
 from twistedkv.cli.session import ask, connected, run_connected
 from twistedkv.client import methods
+from twistedkv.errors import KVError
 from twistedkv.gocompat.urls import URLsError, check_urls
 from twistedkv.pb import rpc_pb2 as pb
 
@@ -78,10 +81,10 @@ def show_settings(name: str, peer_urls: str, replica: bool) -> None:
 
 
 @member.command("remove", example="member remove 8e9e05c52164694d")
-@exact_arguments("ID", _NO_ID)
+@exact_arguments("ID|NAME", _NO_ID)
 def remove_member(text: str) -> None:
     """Remove a member. It cannot rejoin with its old data."""
-    identity = _parse_member_id(text)
+    identity = _id_of(text)
     response = ask(methods.MEMBER_REMOVE, pb.MemberRemoveRequest(ID=identity))
     show_changed(response, identity, "removed from")
 
@@ -169,6 +172,17 @@ def list_members(consistency: str) -> None:
     request = pb.MemberListRequest(linearizable=consistency == "l")
     response = ask(methods.MEMBER_LIST, request)
     show_members(response)
+
+
+def _id_of(text: str) -> int:
+    """The ID of the member with this ID or name. Short names such as ``c`` are also hexadecimal numbers."""
+    if not re.fullmatch("[0-9].*|[0-9a-fA-F]{10,}", text):
+        from twistedkv.admin.membership.changes import MembershipError, find_member  # slow to import
+
+        with suppress(KVError), as_command_error(MembershipError):
+            if found := find_member(ask(methods.MEMBER_LIST, pb.MemberListRequest(linearizable=True)).members, text):
+                return found.ID
+    return _parse_member_id(text)
 
 
 def _parse_member_id(text: str) -> int:

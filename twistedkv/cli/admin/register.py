@@ -114,12 +114,15 @@ async def invite_member(channel: Channel, name: str, replica: bool, local: bool)
 async def invite_user(channel: Channel, name: str) -> None:
     """Print the command that gives a user a certificate.
 
-    The user is created if it does not exist, without a password and without roles. Invite it once for each machine.
+    Any user but root is created if it does not exist, without a password or roles. Invite it once for each machine.
     """
     invitation = await _invite(channel, pb.InviteRequest(name=name))
-    with suppress(UserExistsError):
-        await channel.unary(methods.USER_ADD, AuthUserAddRequest(name=name, options=UserAddOptions(no_password=True)))
-        _say(f"Created the user {name}, without roles.")
+    if name != "root":  # which needs a password for the day on which its certificate is lost
+        with suppress(UserExistsError):
+            await channel.unary(
+                methods.USER_ADD, AuthUserAddRequest(name=name, options=UserAddOptions(no_password=True))
+            )
+            _say(f"Created the user {name}, without roles.")
     is_local = all(Endpoint.parse(each).host in LOOPBACK_HOSTS for each in invitation.endpoints)
     where = "on this machine, because the cluster listens only on loopback" if is_local else f"where {name} works"
     _show_line(invitation, "tkv login {}", where)
@@ -223,10 +226,20 @@ async def rotate_ca(channel: Channel, force: bool, yes: bool, timeout_s: float) 
     within ten minutes of their next use; others run `tkv certs renew`, and connect again. If the command ends before
     that, run it again to continue.
     """
-    from twisted.internet.task import deferLater
-
     status = await _ask(channel, methods.ROTATE, pb.RotateRequest())
-    end_s, printed = channel.reactor.seconds() + timeout_s, set[str]()
+    printed = set[str]()
+    while (status := await _show_progress(channel, status, force, timeout_s, printed)).authority.stage != pb.STEADY:
+        if not yes and sys.stdin.isatty():
+            _confirm()
+        status = await _ask(channel, methods.ROTATE, pb.RotateRequest(finishes=True, is_forced=force))
+    click.echo("The CA was replaced.")
+
+
+async def _show_progress(
+    channel: Channel, status: pb.RegisterResponse, force: bool, timeout_s: float, printed: set[str]
+) -> pb.RegisterResponse:
+    """Follow the replacement until it has ended, or the cluster has to be told to drop the old CA."""
+    from twisted.internet.task import deferLater
 
     def print_news(lines: Iterable[str]) -> None:
         for line in lines:
@@ -234,30 +247,29 @@ async def rotate_ca(channel: Channel, force: bool, yes: bool, timeout_s: float) 
                 printed.add(line)
                 click.echo(line)
 
+    end_s = channel.reactor.seconds() + timeout_s
     with live(print_news) as display:
         while (stage := status.authority.stage) != pb.STEADY:
             names = [printable(each.encode()) for each in status.waiting_for[:_MAX_NAMES]]
             if more := len(status.waiting_for) - len(names):
                 names.append(f"{more} more, which `tkv certs list` shows")
             display([_STAGES[stage], *(f"  waiting for {name}" for name in names)])
-            is_ready = stage == pb.CLIENTS and (force or not status.waiting_for)
-            if stage != pb.TRUSTING and status.waiting_for:
-                await _renew_own(channel, status)
-            is_told = status.authority.is_forced if force else status.authority.finishes
-            if (is_ready and not is_told) or (force and stage == pb.SERVERS):
-                if stage == pb.CLIENTS and not yes and sys.stdin.isatty():
-                    _confirm(force)
-                await _ask(channel, methods.ROTATE, pb.RotateRequest(finishes=True, is_forced=force))
-            elif status.waiting_for and channel.reactor.seconds() > end_s:
+            if stage != pb.TRUSTING:
+                if names:
+                    await _renew_own(channel, status)
+                is_ready = stage == pb.CLIENTS and not names and not status.authority.finishes
+                if is_ready or (force and not status.authority.is_forced):
+                    break
+            if names and channel.reactor.seconds() > end_s:
                 raise CommandError(
                     f"the old CA is still needed by {', '.join(names)}",
-                    hint="start these members, let these clients run `tkv certs renew` and connect again, or revoke "
-                    "them; then run this command again",
+                    hint="a member has to run; a client has to run `tkv certs renew` and connect again, or be revoked; "
+                    "then run this command again",
                 )
             await deferLater(channel.reactor, _POLL_S)
             channel.reconnect()  # with the files that were renewed meanwhile
             status = await _ask(channel, methods.LIST_CERTIFICATES, pb.ListRequest())
-    click.echo("The CA was replaced.")
+    return status
 
 
 async def _renew_own(channel: Channel, status: pb.RegisterResponse) -> None:
@@ -273,12 +285,12 @@ async def _renew_own(channel: Channel, status: pb.RegisterResponse) -> None:
         await channel.renewal.renew()
 
 
-def _confirm(force: bool) -> None:
+def _confirm() -> None:
     from twistedkv.cli.terminal import prompting
 
-    who = "Those named above, and certificates" if force else "Certificates"
+    _say("Whoever still needs the old CA will be shut out, including certificates that `certs list` does not show.")
     with prompting():
-        if not click.confirm(f"{who} that `certs list` does not show, will stop working. Drop the old CA?", err=True):
+        if not click.confirm("Drop the old CA?", err=True):
             raise CommandError("both CAs stay trusted; run this command again to continue")
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -31,12 +32,20 @@ def invitation_in(arguments: Sequence[str]) -> Invitation | None:
     """
     first = arguments[0]
     is_token = any(each.startswith(f"{TOKEN_PREFIX}C") for each in arguments)  # a variable may have the whole line
-    if not (is_token or max(map(len, re.split("[./]", first))) > _MAX_LABEL or _FILE.fullmatch(first)):
+    if not (
+        is_token or max(map(len, re.split("[./]", first))) > _MAX_LABEL or _FILE.fullmatch(first) or _has_token(first)
+    ):
         return None
     invitation = Token.read(" ".join(arguments)).invitation
     if invitation.is_member:
         raise ValueError("this is the invitation of a member: pass it to `twistedkv --join`, or run `tkv user invite`")
     return invitation
+
+
+def _has_token(name: str) -> bool:
+    with suppress(OSError, ValueError):
+        return Path(name).is_file() and bool(Token.read(name))
+    return False
 
 
 async def accept(invitation: Invitation, directory: str | None, reactor: Reactor) -> Profile:

@@ -41,8 +41,8 @@ def login(urls: tuple[str, ...], directory: str | None, password_command: str) -
     """Save a connection and make it the default.
 
     With the token from `tkv user invite`, creates a key, gets a certificate for it, and saves the connection under the
-    user's name, or under --profile. The certificate is renewed automatically. The token can also be in a file whose
-    name has a slash, or in the variable TWISTEDKVCTL_INVITATION.
+    user's name, or under --profile. The certificate is renewed automatically. The token can also be in a file,
+    or in the variable TWISTEDKVCTL_INVITATION.
 
     With URLs, connects to the cluster, and prompts for missing certificates and credentials unless options such as
     --cacert and --user specify them. The connection is saved under the host name, or under --profile.
