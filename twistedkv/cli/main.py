@@ -24,6 +24,7 @@ _CLUSTER: Final = "Cluster"
 _DIAGNOSTICS: Final = "Diagnostics"
 _USERS: Final = "Users and permissions"
 _COORDINATION: Final = "Locks and elections"
+_SERVICES: Final = "Services and settings"
 _BACKUP: Final = "Backup and migration"
 _SETUP: Final = "Setup and help"
 
@@ -67,6 +68,11 @@ COMMANDS: Final = {
         "admin.coordination:lock", "Acquire a lock, optionally while running a command.", _COORDINATION
     ),
     "elect": LazyCommand("admin.coordination:elect", "Campaign in an election, or observe it.", _COORDINATION),
+    "service": LazyCommand("services.commands:service", "Register services, and find them by DNS or HTTP.", _SERVICES),
+    "render": LazyCommand(
+        "services.render:render_command", "Write a file from a template, and keep it current.", _SERVICES
+    ),
+    "run": LazyCommand("services.run:run", "Run a program with keys as its environment variables.", _SERVICES),
     "snapshot": LazyCommand("admin.snapshot:snapshot", "Save, inspect and restore snapshots.", _BACKUP),
     "hashkv": LazyCommand(
         "admin.snapshot:hashkv", "Print the hash of the keys and their history in a snapshot.", _BACKUP

@@ -1,4 +1,4 @@
-"""Runs the user's program for ``lock`` and ``watch``."""
+"""Runs the user's program for ``lock``, ``watch``, ``service register``, ``render`` and ``run``."""
 
 from __future__ import annotations
 
@@ -10,16 +10,19 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
-from twisted.internet.defer import CancelledError, Deferred
+from twisted.internet.defer import CancelledError, Deferred, DeferredQueue, TimeoutError, succeed
 from twisted.internet.error import ProcessExitedAlready, ProcessTerminated
 from twisted.internet.protocol import ProcessProtocol
 from twisted.internet.task import deferLater
 from twisted.python.failure import Failure
 
 from twistedkv.cli.failures import CommandError
+from twistedkv.client.concurrency.task import first_of
 from twistedkv.reactor import Reactor
 
 KILL_AFTER_S: Final = 5
+STOP_SIGNALS: Final = (signal.SIGTERM, signal.SIGINT, signal.SIGQUIT)
+_PASSED_ON: Final = (*STOP_SIGNALS, signal.SIGHUP, signal.SIGUSR1, signal.SIGUSR2)
 _POLL_S: Final = 0.05
 
 
@@ -34,39 +37,145 @@ async def run_program(
     Args:
         stop: if it fires, the program and its descendants get SIGTERM, and SIGKILL if they do not end.
     """
-    path = shutil.which(arguments[0])
-    if path is None:
-        raise CommandError(f"{arguments[0]}: command not found")
-    program = _Program()
-    streams = {0: 0, 1: 1, 2: 2}
-    process = reactor.spawnProcess(program, path, arguments, {**os.environ, **environment}, childFDs=streams)
+    program = Program(reactor, arguments, environment)
     if stop is not None:
-        stop.addCallback(lambda _: Deferred.fromCoroutine(_stop(reactor, process)))
+        stop.addCallback(lambda _: Deferred.fromCoroutine(program.stop(0)))
     try:
-        return await program.ended
-    except CancelledError:  # before the program has ended: a Deferred that has fired cannot be cancelled
-        program.ended = Deferred()
-        with suppress(ProcessExitedAlready):
-            process.signalProcess("TERM")
-        await program.ended
+        return await program.when_ended()
+    except CancelledError:
+        program.signal(signal.SIGTERM)
+        await program.when_ended()
         raise
     finally:
         if stop is not None and stop.called:
             await stop  # descendants can outlive the program
 
 
-async def _stop(reactor: Reactor, process: Any) -> None:
-    """End a process and its descendants: a shell script does not pass a signal on to the command that it waits for.
+def find_program(name: str) -> str:
+    """The path of a program. Raises CommandError if there is none."""
+    if path := shutil.which(name):
+        return path
+    raise CommandError(f"{name}: command not found")
 
-    A process group would be simpler, but would take the terminal and Ctrl-C away from the program.
+
+class Program(ProcessProtocol):
+    """Starts a program with our standard streams. ``environment`` is added to ours.
+
+    Attributes:
+        status: None until it has ended; 128 plus the number of the signal if one has ended it, as in a shell.
     """
-    kill_s = reactor.seconds() + KILL_AFTER_S
-    family = _family(process, set())
-    _send(family, signal.SIGTERM)
-    while family and reactor.seconds() < kill_s:
-        await deferLater(reactor, _POLL_S)
-        family = _family(process, family)
-    _send(family, signal.SIGKILL)
+
+    def __init__(self, reactor: Reactor, arguments: Sequence[str], environment: Mapping[str, str]) -> None:
+        self.status: int | None = None
+        self._reactor = reactor
+        self._waiting: list[Deferred[int]] = []
+        path, variables = find_program(arguments[0]), {**os.environ, **environment}
+        self._process = reactor.spawnProcess(self, path, arguments, variables, childFDs={0: 0, 1: 1, 2: 2})
+
+    def when_ended(self) -> Deferred[int]:
+        """Fires with the status. May be cancelled."""
+        if self.status is not None:
+            return succeed(self.status)
+        waiting: Deferred[int] = Deferred(self._waiting.remove)
+        self._waiting.append(waiting)
+        return waiting
+
+    def signal(self, number: int) -> None:
+        """Send a signal to the program, unless it has ended."""
+        with suppress(ProcessExitedAlready):
+            self._process.signalProcess(int(number))
+
+    async def stop(self, timeout_s: float) -> None:
+        """End the program and its descendants, because a shell script passes no signal on to its commands.
+
+        The program gets SIGTERM, and ``timeout_s`` to end its descendants in its own way. Whatever is left then gets
+        SIGTERM, and later SIGKILL. A process group would be simpler, but would take the terminal away from the program.
+        """
+        reactor, family = self._reactor, _family(self._process, set())
+        if timeout_s:
+            self.signal(signal.SIGTERM)
+            await (
+                self.when_ended().addTimeout(timeout_s, reactor).addErrback(lambda failure: failure.trap(TimeoutError))
+            )
+            family = _family(self._process, family)
+        kill_s = reactor.seconds() + KILL_AFTER_S
+        _send(family, signal.SIGTERM)
+        while family and reactor.seconds() < kill_s:
+            await deferLater(reactor, _POLL_S)
+            family = _family(self._process, family)
+        _send(family, signal.SIGKILL)
+        await self.when_ended()
+
+    def processEnded(self, reason: Failure) -> None:
+        error = reason.value
+        self.status = 0
+        if isinstance(error, ProcessTerminated):
+            self.status = error.exitCode if error.signal is None else 128 + error.signal
+        while self._waiting:
+            self._waiting.pop(0).callback(self.status)
+
+
+class SignalInbox:
+    """Receives the signals of this process inside a ``with`` block, so that they do not end it.
+
+    Attributes:
+        received: all that have arrived.
+    """
+
+    def __init__(self, reactor: Reactor) -> None:
+        self.received: set[int] = set()
+        self._reactor = reactor
+        self._queue = DeferredQueue[int]()
+        self._before: dict[int, Any] = {}
+
+    def __enter__(self) -> SignalInbox:
+        for number in _PASSED_ON:
+            if signal.getsignal(number) is not signal.SIG_IGN:  # as under nohup
+                self._before[number] = signal.signal(number, self._arrived)
+        return self
+
+    def __exit__(self, *exception: object) -> None:
+        for number, handler in self._before.items():
+            signal.signal(number, handler)
+
+    def next(self) -> Deferred[int]:
+        """Fires with the next signal."""
+        return self._queue.get()
+
+    async def pass_on(self, program: Program) -> None:
+        """Send all signals to the program, until this is cancelled."""
+        while True:
+            number = await self.next()
+            if not (number in (signal.SIGINT, signal.SIGQUIT) and _has_terminal()):  # which has sent it to both
+                program.signal(number)
+
+    async def until_stop(self, program: Program | None) -> None:
+        """Wait for a signal that asks to stop. Others go to the program; without one, any signal counts."""
+        while (number := await self.next()) not in STOP_SIGNALS and program is not None:
+            program.signal(number)
+
+    def _arrived(self, number: int, _: object) -> None:
+        self.received.add(number)
+        self._reactor.callFromThread(self._queue.put, number)
+
+
+async def run_until(work: Deferred[Any], *events: Deferred[Any]) -> None:
+    """Cancel ``work`` at the first event, and wait until it has cleaned up. If it fails before, so does this."""
+    watching: Deferred[Any] = Deferred()  # ignores the result once it is cancelled
+    work.addBoth(watching.callback)
+    try:
+        await first_of(watching, *events)
+    finally:
+        work.cancel()
+        await work
+
+
+def _has_terminal() -> bool:
+    """Whether this process is in the foreground of a terminal."""
+    for descriptor in (0, 2):
+        with suppress(OSError):
+            return os.tcgetpgrp(descriptor) == os.getpgrp()
+    return False
 
 
 def _family(process: Any, known: set[int]) -> set[int]:
@@ -87,15 +196,3 @@ def _send(pids: set[int], number: int) -> None:
     for pid in sorted(pids):  # usually parents first, so that a script does not go on with its next command
         with suppress(ProcessLookupError, PermissionError):
             os.kill(pid, number)
-
-
-class _Program(ProcessProtocol):
-    def __init__(self) -> None:
-        self.ended: Deferred[int] = Deferred()  # fires with the exit status
-
-    def processEnded(self, reason: Failure) -> None:
-        error = reason.value
-        status = 0
-        if isinstance(error, ProcessTerminated):
-            status = error.exitCode if error.signal is None else 128 + error.signal
-        self.ended.callback(status)

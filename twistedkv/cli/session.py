@@ -157,15 +157,17 @@ def run_reactor(work: Callable[[], Coroutine[Any, Any, T]], reactor: Reactor) ->
     signals: list[int] = []
 
     def begin() -> None:
-        running = Deferred.fromCoroutine(work())
-
         def interrupt(number: int, frame: FrameType | None) -> None:
             signal.signal(number, signal.SIG_DFL)  # a second signal ends the process at once
             signals.append(number)
-            reactor.callFromThread(running.cancel)
+            reactor.callFromThread(cancel)
+
+        def cancel() -> None:
+            running.cancel()
 
         signal.signal(signal.SIGINT, interrupt)
         signal.signal(signal.SIGTERM, interrupt)
+        running = Deferred.fromCoroutine(work())  # only now, because it may set other handlers
         running.addBoth(results.append).addBoth(lambda _: reactor.stop())
 
     reactor.callWhenRunning(begin)

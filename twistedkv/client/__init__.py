@@ -16,6 +16,7 @@ if _typing.TYPE_CHECKING:  # "as" tells type checkers that a name is public
     from twistedkv.client.blocking.wrappers import BlockingRegistration as BlockingRegistration
     from twistedkv.client.client import Client as Client
     from twistedkv.client.client import Pairs as Pairs
+    from twistedkv.client.concurrency.checks import Check as Check
     from twistedkv.client.concurrency.election import Election as Election
     from twistedkv.client.concurrency.election import NobodyElectedError as NobodyElectedError
     from twistedkv.client.concurrency.election import NotElectedError as NotElectedError
@@ -27,6 +28,8 @@ if _typing.TYPE_CHECKING:  # "as" tells type checkers that a name is public
     from twistedkv.client.concurrency.registration import Registration as Registration
     from twistedkv.client.kv.changes import Change as Change
     from twistedkv.client.kv.changes import Changes as Changes
+    from twistedkv.client.kv.instances import Instance as Instance
+    from twistedkv.client.kv.instances import instances_in as instances_in
     from twistedkv.client.kv.rangereader import RangeReader as RangeReader
     from twistedkv.client.kv.times import NoTimesError as NoTimesError
     from twistedkv.client.kv.times import TooEarlyError as TooEarlyError
@@ -54,6 +57,7 @@ _MODULES = {
         "BlockingRegistration",
     ],
     "client.client": ["Client", "Pairs"],
+    "client.concurrency.checks": ["Check"],
     "client.concurrency.election": ["Election", "NobodyElectedError", "NotElectedError"],
     "client.concurrency.leading": ["Leading"],
     "client.concurrency.lease": ["Lease"],
@@ -61,6 +65,7 @@ _MODULES = {
     "client.concurrency.mirror": ["Mirror"],
     "client.concurrency.registration": ["Registration"],
     "client.kv.changes": ["Change", "Changes"],
+    "client.kv.instances": ["Instance", "instances_in"],
     "client.kv.rangereader": ["RangeReader"],
     "client.kv.times": ["NoTimesError", "TooEarlyError"],
     "client.kv.txn": ["Key", "Outcome"],

@@ -9,6 +9,7 @@ from typing import cast
 
 from twistedkv.client.asyncioreactor import ChannelPerLoop
 from twistedkv.client.awaitable import returns_deferred
+from twistedkv.client.concurrency.checks import Check
 from twistedkv.client.concurrency.election import Election
 from twistedkv.client.concurrency.leading import Leading
 from twistedkv.client.concurrency.lease import Lease
@@ -16,6 +17,7 @@ from twistedkv.client.concurrency.lock import Lock
 from twistedkv.client.concurrency.mirror import Mirror
 from twistedkv.client.concurrency.registration import Registration
 from twistedkv.client.kv.changes import Change, Changes
+from twistedkv.client.kv.instances import Instance, read_instances
 from twistedkv.client.kv.rangereader import RangeReader
 from twistedkv.client.kv.times import revision_at, times_of
 from twistedkv.client.kv.txn import GrantedLease, Outcome, granted_id, put_request
@@ -234,13 +236,30 @@ class Client:
         """
         return Mirror(self.channel, as_bytes(prefix), on_change)
 
-    def register(self, key: str | bytes, value: str | bytes, ttl_s: int = 10) -> Registration:
-        """Keep a key as long as the program runs: ``async with kv.register("workers/7", "10.0.0.7")``.
+    def register(
+        self,
+        key: str | bytes | Instance,
+        value: str | bytes = "",
+        ttl_s: int = 10,
+        *,
+        check: Check | str | Callable[[], object] | None = None,
+    ) -> Registration:
+        """Keep a key as long as the program runs: ``async with kv.register(Instance("web", "10.0.0.5:8080"))``.
 
         Args:
+            key: an instance of a service, or any key with its ``value``.
             ttl_s: how long the key remains if this program crashes.
+            check: the key exists only while this :class:`Check`, or one with this target, passes.
         """
-        return Registration(self.channel, as_bytes(key), as_bytes(value), ttl_s)
+        if isinstance(key, Instance):
+            value, key = key.encoded(), key.key
+        check = check if check is None or isinstance(check, Check) else Check(check)
+        return Registration(self.channel, as_bytes(key), as_bytes(value), ttl_s, check)
+
+    @returns_deferred
+    async def services(self, name: str = "", tag: str = "") -> list[Instance]:
+        """The instances of a service, or of all services, optionally only those with a tag."""
+        return await read_instances(self.channel, name, tag)
 
     # --- other calls -------------------------------------------------------------------------------------------------
 

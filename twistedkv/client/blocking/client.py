@@ -21,7 +21,9 @@ from twistedkv.client.blocking.wrappers import (
     BlockingRegistration,
 )
 from twistedkv.client.client import Client, Pairs
+from twistedkv.client.concurrency.checks import Check
 from twistedkv.client.kv.changes import Change
+from twistedkv.client.kv.instances import Instance
 from twistedkv.client.kv.txn import GrantedLease, Outcome
 from twistedkv.client.transport.channel import TIMEOUT_S
 from twistedkv.client.transport.endpoints import FileName, split_endpoints
@@ -170,14 +172,27 @@ class BlockingClient:
         """
         return BlockingMirror(self._connect, prefix, on_change, self._timeout_s)
 
-    def register(self, key: str | bytes, value: str | bytes, ttl_s: int = 10) -> BlockingRegistration:
-        """Keep a key as long as the program runs: ``with kv.register("workers/7", "10.0.0.7")``.
+    def register(
+        self,
+        key: str | bytes | Instance,
+        value: str | bytes = "",
+        ttl_s: int = 10,
+        *,
+        check: Check | str | Callable[[], object] | None = None,
+    ) -> BlockingRegistration:
+        """Keep a key as long as the program runs: ``with kv.register(Instance("web", "10.0.0.5:8080"))``.
 
         Args:
+            key: an instance of a service, or any key with its ``value``.
             ttl_s: how long the key remains if this program crashes.
+            check: the key exists only while this :class:`Check`, or one with this target, passes.
         """
         thread, client = self._connect()
-        return BlockingRegistration(thread, client.register(key, value, ttl_s))
+        return BlockingRegistration(thread, client.register(key, value, ttl_s, check=check))
+
+    def services(self, name: str = "", tag: str = "") -> list[Instance]:
+        """The instances of a service, or of all services, optionally only those with a tag."""
+        return self._run(lambda kv: kv.services(name, tag))
 
     # --- other calls -------------------------------------------------------------------------------------------------
 

@@ -294,6 +294,11 @@ class BlockingRegistration(_Block[Registration]):
         atexit.unregister(self._end)
         super().__exit__(*exception)
 
+    @property
+    def is_registered(self) -> bool:
+        """Whether the key exists, as far as this client knows."""
+        return self._wrapped.is_registered
+
     def _end(self) -> None:
         """Delete the key when the program ends while a daemon thread is in the block, which has no end then."""
         if not self._thread.is_inherited:

@@ -53,6 +53,7 @@ class Mirror(PersistentTask, Mapping[str | bytes, bytes]):
         self._unreported: deque[Change] = deque()
         self._reporting: Deferred[None] | None = None
         self._in_task = False  # the program is written for asyncio
+        self._watcher: Watcher | None = None
         self.revision = 0
 
     def __getitem__(self, key: str | bytes) -> bytes:
@@ -76,6 +77,11 @@ class Mirror(PersistentTask, Mapping[str | bytes, bytes]):
     def values(self) -> ValuesView[bytes]:
         """The values at this moment."""
         return self._current().copy().values()
+
+    @property
+    def is_current(self) -> bool:
+        """Whether it follows the cluster. If not, it has the last known values."""
+        return self._watcher is not None and self._watcher.is_connected
 
     def inherit(self, parent: Mirror) -> None:
         """Use the values of the parent process's mirror if the first attempt to read the keys fails."""
@@ -107,6 +113,7 @@ class Mirror(PersistentTask, Mapping[str | bytes, bytes]):
         start, end = prefix_range(self._prefix)
         request = WatchCreateRequest(key=start, range_end=end, start_revision=self.revision + 1)
         with suppress(CompactedError), Watcher(self._channel, request) as watcher:  # then read all keys again
+            self._watcher = watcher
             async for response in watcher:
                 if response.canceled:
                     raise cancel_error(response)

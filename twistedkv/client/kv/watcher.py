@@ -72,6 +72,11 @@ class Watcher:
         """The revision from which the watch would resume; 0 before it was created."""
         return self._request.start_revision
 
+    @property
+    def is_connected(self) -> bool:
+        """False from the loss of its stream until it has resumed, and after its end."""
+        return not (self._ended or self._pause_s)
+
     def cancel(self) -> None:
         """End the watch, and the iteration with it."""
         self._ended = True

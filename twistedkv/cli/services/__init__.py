@@ -1,0 +1,1 @@
+"""Service discovery and live settings for other programs: ``service``, ``render`` and ``run``."""

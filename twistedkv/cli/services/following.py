@@ -1,0 +1,168 @@
+"""What ``render`` and ``run`` share: reading keys at one revision, and waiting for their changes."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from typing import Any, Final
+
+import click
+from twisted.internet.defer import Deferred
+from twisted.internet.task import deferLater
+from twisted.logger import LogEvent, LogLevel, formatEvent, globalLogBeginner
+
+from twistedkv.cli.command import arguments_after_dashes, settings
+from twistedkv.cli.failures import CommandError
+from twistedkv.cli.options import Duration
+from twistedkv.cli.terminal import printable
+from twistedkv.client.concurrency.task import first_of
+from twistedkv.client.kv.rangereader import RangeReader
+from twistedkv.client.kv.watcher import Watcher
+from twistedkv.client.transport.channel import Channel
+from twistedkv.client.transport.endpoints import ConnectError
+from twistedkv.client.transport.retry import LASTING
+from twistedkv.errors import KVError
+from twistedkv.pb.keys import prefix_range
+from twistedkv.pb.rpc_pb2 import WatchCreateRequest
+
+MAX_SETTLE_S: Final = 5.0  # keys that never come to rest are used after so long, or after four times --settle
+_PAUSES_S: Final = (1.0, 2.0, 4.0, 8.0, 15.0)  # before each further attempt
+
+settle_option = click.option(
+    "--settle",
+    "settle_s",
+    type=Duration(),
+    default="250ms",
+    show_default=True,
+    help="Time without changes to wait for.",
+)
+stop_timeout_option = click.option(
+    "--stop-timeout",
+    "stop_timeout_s",
+    type=Duration(),
+    default="30s",
+    show_default=True,
+    help="How long the program may take to end before it is killed.",
+)
+
+
+def _after_dashes(_: click.Context, __: click.Parameter, words: Sequence[str]) -> Sequence[str]:
+    if len(words) != len(arguments_after_dashes() or ()):
+        raise click.UsageError("wrong number of arguments; put -- before a program and its arguments")
+    return words
+
+
+program_argument = click.argument("program", nargs=-1, metavar="[-- PROGRAM...]", callback=_after_dashes)
+
+
+def say(text: object) -> None:
+    """Print one line on standard error, which the program may share."""
+    with suppress(OSError):  # whatever read it has ended, which must not end a registration
+        click.echo(f"tkv: {printable(' '.join(str(text).split()).encode(errors='replace'))}", err=True)
+
+
+def log_to_terminal() -> None:
+    """Print what the client library reports, such as outages and failed checks."""
+
+    def observe(event: LogEvent) -> None:
+        is_ours = event.get("log_namespace", "").startswith("twistedkv.client.")
+        if event.get("log_level", LogLevel.debug) >= (LogLevel.info if is_ours else LogLevel.error):
+            say(formatEvent(event) + (f": {event['log_failure'].value!r}" if "log_failure" in event else ""))
+
+    if not settings().debug:  # which prints everything
+        globalLogBeginner.beginLoggingTo([observe], redirectStandardIO=False)  # type: ignore[list-item]
+
+
+def text_of(key: bytes, value: bytes) -> str:
+    """A value as text. Raises CommandError if it is binary, which no variable or configuration file can hold."""
+    try:
+        if b"\0" in value:
+            raise CommandError(f"the value of {printable(key)} contains a NUL character")
+        return value.decode("utf-8-sig")
+    except UnicodeDecodeError:
+        raise CommandError(f"the value of {printable(key)} is not text in UTF-8") from None
+
+
+class Reading:
+    """Keys as of one revision, which is that of the first read."""
+
+    def __init__(self, channel: Channel) -> None:
+        self._channel = channel
+        self._revision = 0
+        self._read: dict[tuple[bytes, bool], dict[bytes, bytes]] = {}  # by key or prefix, and whether it is a prefix
+
+    async def read(self, name: bytes, is_prefix: bool) -> dict[bytes, bytes]:
+        """The value of one key, or those of all keys with a prefix."""
+        if (found := self.known(name, is_prefix)) is None:
+            reader = RangeReader(self._channel, name, self._revision, is_prefix=is_prefix)
+            found = {pair.key: pair.value async for page in reader.pages() for pair in page}
+            self._read[name, is_prefix], self._revision = found, reader.revision
+        return found
+
+    def known(self, name: bytes, is_prefix: bool) -> dict[bytes, bytes] | None:
+        """Like :meth:`read`, if that needs no request."""
+        if (name, is_prefix) in self._read:
+            return self._read[name, is_prefix]
+        for length in range(len(name) + 1):
+            if (around := self._read.get((name[:length], True))) is not None:
+                if is_prefix:
+                    return {key: value for key, value in around.items() if key.startswith(name)}
+                return {name: around[name]} if name in around else {}
+        return None
+
+    async def until_changed(self, settle_s: float) -> None:
+        """Wait until a key that was read, or was missing, has changed, and then none for ``settle_s``."""
+        clock, settled = self._channel.reactor, Deferred[None]()
+        timer: Any = None
+        latest_s = 0.0
+
+        def changed() -> None:
+            nonlocal timer, latest_s
+            if timer is None:
+                timer = clock.callLater(settle_s, settled.callback, None)
+                latest_s = clock.seconds() + max(MAX_SETTLE_S, 4 * settle_s)
+            elif timer.active():
+                timer.reset(max(0.0, min(settle_s, latest_s - clock.seconds())))
+
+        try:
+            await first_of(settled, *(Deferred.fromCoroutine(self._watch(*each, changed)) for each in self._read))
+        finally:
+            if timer is not None and timer.active():
+                timer.cancel()
+
+    async def _watch(self, name: bytes, is_prefix: bool, changed: Callable[[], None]) -> None:
+        """Returns if the watch cannot go on, for example after a compaction. Reading again shows the reason."""
+        start, end = prefix_range(name) if is_prefix else (name, b"")
+        request = WatchCreateRequest(key=start, range_end=end, start_revision=self._revision + 1)
+        with suppress(KVError), Watcher(self._channel, request) as watcher:
+            async for response in watcher:
+                if response.events:
+                    changed()
+        await deferLater(self._channel.reactor, _PAUSES_S[0])
+
+
+class Attempts:
+    """Reports each failure of repeated work once, and says how long to pause."""
+
+    def __init__(self) -> None:
+        self._failures = 0
+        self._last = ""
+
+    def failed(self, error: Exception, consequence: str) -> float:
+        """Returns the pause before the next attempt."""
+        if str(error) != self._last:
+            self._last = str(error)
+            say(f"{error}; {consequence}")
+        self._failures += 1
+        pauses_s = _PAUSES_S[:1] if isinstance(error, KVError) else _PAUSES_S  # an outage costs nobody anything
+        return pauses_s[min(self._failures, len(pauses_s)) - 1]
+
+    def succeeded(self) -> None:
+        """The next failure is new."""
+        self._failures, self._last = 0, ""
+
+
+def is_outage(error: Exception) -> bool:
+    """Whether the error passes when the cluster is back."""
+    is_wrong = isinstance(error, ConnectError) and error.permanent
+    return isinstance(error, KVError) and error.code not in LASTING and not is_wrong
