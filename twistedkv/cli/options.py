@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
 import click
 from click.shell_completion import CompletionItem
 
+from twistedkv.client.finding.target import PREFIXES, Choices
 from twistedkv.gocompat.durations import duration_text, parse_duration_s
 
 if TYPE_CHECKING:
@@ -17,28 +18,17 @@ if TYPE_CHECKING:
 else:  # click 8.1's class takes no type arguments
     _Seconds = _Texts = click.ParamType
 
-PREFIXES: Final = ("TWISTEDKVCTL_", "ETCDCTL_")
 FORMATS: Final = ("simple", "json", "fields", "table", "protobuf")
 
 _HIDDEN: Final = "***"
 
 
 @dataclass(slots=True)
-class Settings:
+class Settings(Choices):
     """The values of the global options."""
 
-    endpoints: tuple[str, ...] = ()  # empty: the default
-    cacert: str = ""
-    cert: str = ""
-    key: str = ""
-    insecure_transport: bool = True
-    insecure_skip_tls_verify: bool = False
     insecure_discovery: bool = True
-    discovery_srv: str = ""
     discovery_srv_name: str = ""
-    user: str = ""
-    password: str | None = None
-    auth_jwt_token: str = ""
     dial_timeout: float = 2.0
     command_timeout: float = 5.0
     keepalive_time: float = 2.0
@@ -48,9 +38,6 @@ class Settings:
     write_out: str = "simple"
     hex: bool = False
     debug: bool = False
-    profile: str = ""
-    is_complete: bool = False  # the profile and local certificates have been applied
-    given: set[str] = field(default_factory=set)  # names of the options that the user has set
 
 
 class Duration(_Seconds):

@@ -14,9 +14,10 @@ from types import FrameType
 from typing import TYPE_CHECKING, Any, Concatenate, Final, ParamSpec, TypeVar, cast
 
 from twistedkv.cli.command import settings
-from twistedkv.cli.connections.target import Target, lacks_certificates, own_certificates_now
+from twistedkv.cli.connections.target import Target
 from twistedkv.cli.failures import SignalError
 from twistedkv.cli.options import Settings
+from twistedkv.client.finding.target import lacks_certificates, own_certificates_now
 from twistedkv.client.transport.renewal import is_check_due
 from twistedkv.client.transport.retry import has_done_nothing
 from twistedkv.errors import Code, KVError

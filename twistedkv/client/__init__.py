@@ -8,6 +8,7 @@ if _typing.TYPE_CHECKING:  # "as" tells type checkers that a name is public
     from twistedkv.client.awaitable import Iteration as Iteration
     from twistedkv.client.blocking.client import BlockingClient as BlockingClient
     from twistedkv.client.blocking.wrappers import BlockingChanges as BlockingChanges
+    from twistedkv.client.blocking.wrappers import BlockingDecodedMirror as BlockingDecodedMirror
     from twistedkv.client.blocking.wrappers import BlockingElection as BlockingElection
     from twistedkv.client.blocking.wrappers import BlockingLeading as BlockingLeading
     from twistedkv.client.blocking.wrappers import BlockingLease as BlockingLease
@@ -17,6 +18,7 @@ if _typing.TYPE_CHECKING:  # "as" tells type checkers that a name is public
     from twistedkv.client.client import Client as Client
     from twistedkv.client.client import Pairs as Pairs
     from twistedkv.client.concurrency.checks import Check as Check
+    from twistedkv.client.concurrency.decoded import DecodedMirror as DecodedMirror
     from twistedkv.client.concurrency.election import Election as Election
     from twistedkv.client.concurrency.election import NobodyElectedError as NobodyElectedError
     from twistedkv.client.concurrency.election import NotElectedError as NotElectedError
@@ -26,6 +28,7 @@ if _typing.TYPE_CHECKING:  # "as" tells type checkers that a name is public
     from twistedkv.client.concurrency.lock import LockLostError as LockLostError
     from twistedkv.client.concurrency.mirror import Mirror as Mirror
     from twistedkv.client.concurrency.registration import Registration as Registration
+    from twistedkv.client.finding.profiles import SetupError as SetupError
     from twistedkv.client.kv.changes import Change as Change
     from twistedkv.client.kv.changes import Changes as Changes
     from twistedkv.client.kv.instances import Instance as Instance
@@ -33,8 +36,11 @@ if _typing.TYPE_CHECKING:  # "as" tells type checkers that a name is public
     from twistedkv.client.kv.rangereader import RangeReader as RangeReader
     from twistedkv.client.kv.times import NoTimesError as NoTimesError
     from twistedkv.client.kv.times import TooEarlyError as TooEarlyError
+    from twistedkv.client.kv.txn import Field as Field
+    from twistedkv.client.kv.txn import GrantedLease as GrantedLease
     from twistedkv.client.kv.txn import Key as Key
     from twistedkv.client.kv.txn import Outcome as Outcome
+    from twistedkv.client.kv.values import ContentionError as ContentionError
     from twistedkv.client.transport.endpoints import ConnectError as ConnectError
     from twistedkv.client.transport.http import http_agent as http_agent
     from twistedkv.errors import Code as Code
@@ -49,6 +55,7 @@ _MODULES = {
     "client.blocking.client": ["BlockingClient"],
     "client.blocking.wrappers": [
         "BlockingChanges",
+        "BlockingDecodedMirror",
         "BlockingElection",
         "BlockingLeading",
         "BlockingLease",
@@ -58,17 +65,20 @@ _MODULES = {
     ],
     "client.client": ["Client", "Pairs"],
     "client.concurrency.checks": ["Check"],
+    "client.concurrency.decoded": ["DecodedMirror"],
     "client.concurrency.election": ["Election", "NobodyElectedError", "NotElectedError"],
     "client.concurrency.leading": ["Leading"],
     "client.concurrency.lease": ["Lease"],
     "client.concurrency.lock": ["Lock", "LockLostError"],
     "client.concurrency.mirror": ["Mirror"],
     "client.concurrency.registration": ["Registration"],
+    "client.finding.profiles": ["SetupError"],
     "client.kv.changes": ["Change", "Changes"],
     "client.kv.instances": ["Instance", "instances_in"],
     "client.kv.rangereader": ["RangeReader"],
     "client.kv.times": ["NoTimesError", "TooEarlyError"],
-    "client.kv.txn": ["Key", "Outcome"],
+    "client.kv.txn": ["Field", "GrantedLease", "Key", "Outcome"],
+    "client.kv.values": ["ContentionError"],
     "client.transport.endpoints": ["ConnectError"],
     "client.transport.http": ["http_agent"],
     "errors": ["Code", "CompactedError", "KVError"],

@@ -2,18 +2,20 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable, Iterable, Sequence
 from datetime import datetime
-from functools import partial
-from typing import cast
+from itertools import count
+from typing import Any, TypeVar, cast, overload
 
 from twistedkv.client.asyncioreactor import ChannelPerLoop
-from twistedkv.client.awaitable import returns_deferred
+from twistedkv.client.awaitable import AwaitableDeferred, returns_deferred
 from twistedkv.client.concurrency.checks import Check
+from twistedkv.client.concurrency.decoded import DecodedMirror
 from twistedkv.client.concurrency.election import Election
 from twistedkv.client.concurrency.leading import Leading
 from twistedkv.client.concurrency.lease import Lease
-from twistedkv.client.concurrency.lock import Lock
+from twistedkv.client.concurrency.lock import LeasedLock, Lock
 from twistedkv.client.concurrency.mirror import Mirror
 from twistedkv.client.concurrency.registration import Registration
 from twistedkv.client.kv.changes import Change, Changes
@@ -21,9 +23,11 @@ from twistedkv.client.kv.instances import Instance, read_instances
 from twistedkv.client.kv.rangereader import RangeReader
 from twistedkv.client.kv.times import revision_at, times_of
 from twistedkv.client.kv.txn import GrantedLease, Outcome, granted_id, put_request
+from twistedkv.client.kv.values import checked_ttl, decoded, on_json, put_expiring, replace_value, to_json
 from twistedkv.client.kv.watcher import Watcher
+from twistedkv.client.opening import channel_opener, describe
 from twistedkv.client.transport.channel import TIMEOUT_S, Channel
-from twistedkv.client.transport.endpoints import Endpoint, FileName, file_names, split_endpoints
+from twistedkv.client.transport.endpoints import Endpoint, FileName, file_names
 from twistedkv.pb.keys import as_bytes, prefix_range
 from twistedkv.pb.kv_pb2 import KeyValue
 from twistedkv.pb.methods import DELETE_RANGE, PUT, RANGE, TXN, Method, Q, R
@@ -39,17 +43,25 @@ from twistedkv.pb.rpc_pb2 import (
 from twistedkv.protocols.tls.contexts import TLSConfig
 from twistedkv.reactor import Reactor
 
+T = TypeVar("T")
+
 
 class Pairs(list[KeyValue]):
     """Keys with their values, in the order of the keys.
 
     Attributes:
         revision: of the cluster when they were read; a watch from ``revision + 1`` misses nothing.
+        more: whether a limit has left out keys.
     """
 
     def __init__(self, response: RangeResponse) -> None:
         super().__init__(response.kvs)
         self.revision: int = response.header.revision
+        self.more: bool = response.more
+
+    def __repr__(self) -> str:
+        pairs = {pair.key: pair.value for pair in self}
+        return f"<pairs at revision {self.revision}: {pairs}{' and more' if self.more else ''}>"
 
 
 class Client:
@@ -61,6 +73,7 @@ class Client:
 
     Args:
         endpoints: URLs of the cluster's servers, also as a list or with commas; the next one is used when one fails.
+            Without any, the client finds its servers as ``tkv`` does: by variables, the profile, or on this machine.
         ca_file: certificates of authorities to trust, instead of the system's.
         cert_file, key_file: the client's certificate.
         user, password: for a cluster with authentication.
@@ -85,18 +98,8 @@ class Client:
     ) -> None:
         cert_file, key_file, ca_file = file_names(cert_file, key_file, ca_file)
         files = TLSConfig(cert_file, key_file, ca_file)
-        context = None
-        if tls is not None:
-            from twistedkv.client.transport.openssl import TwistedContext  # slow to import
-
-            if files != TLSConfig():
-                raise ValueError("specify either tls or files, not both")
-            context = TwistedContext(tls)
-        secure = context is not None or files != TLSConfig()
-        addresses = [Endpoint.parse(text, secure) for text in split_endpoints(endpoints)]
-        open_channel = partial(
-            Channel, addresses, tls=files, user=user, password=password, timeout_s=timeout_s, context=context
-        )
+        open_channel = channel_opener(endpoints, files, user, password, timeout_s, tls)
+        self._endpoints: Sequence[Endpoint] = open_channel.args[0]
         if reactor is None:
             self.channel = cast(Channel, ChannelPerLoop(open_channel))
         else:  # type checkers take ``twisted.internet.reactor`` for a module
@@ -106,8 +109,11 @@ class Client:
     def over(cls, channel: Channel) -> Client:
         """A client that uses an existing channel, and closes it in the end."""
         client = cls.__new__(cls)
-        client.channel = channel
+        client.channel, client._endpoints = channel, channel.endpoints
         return client
+
+    def __repr__(self) -> str:
+        return describe("Client", self._endpoints)
 
     # --- keys --------------------------------------------------------------------------------------------------------
 
@@ -121,25 +127,86 @@ class Client:
         response = await self.channel.unary(RANGE, RangeRequest(key=as_bytes(key), revision=revision))
         return response.kvs[0] if response.kvs else None
 
+    @overload
+    def get_text(self, key: str | bytes) -> AwaitableDeferred[str | None]: ...
+    @overload
+    def get_text(self, key: str | bytes, default: T) -> AwaitableDeferred[str | T]: ...
     @returns_deferred
-    async def get_prefix(self, prefix: str | bytes, revision: int = 0) -> Pairs:
-        """All keys that start with ``prefix``."""
+    async def get_text(self, key: str | bytes, default: object = None) -> Any:
+        """A key's value as a string, or ``default`` if it does not exist. Raises a ValueError if it is not UTF-8."""
+        pair = await self.get(key)
+        return default if pair is None else decoded(key, pair.value, bytes.decode)
+
+    @returns_deferred
+    async def get_json(self, key: str | bytes, default: object = None) -> Any:
+        """What a key's JSON means, or ``default`` if it does not exist. Raises a ValueError if it is not JSON."""
+        pair = await self.get(key)
+        return default if pair is None else decoded(key, pair.value, json.loads)
+
+    @returns_deferred
+    async def get_prefix(
+        self, prefix: str | bytes, revision: int = 0, *, limit: int = 0, keys_only: bool = False
+    ) -> Pairs:
+        """The keys that start with ``prefix``: all, or the first ``limit``. With ``keys_only``, values are empty."""
+        if limit < 0:
+            raise ValueError("limit must not be negative")
         start, end = prefix_range(prefix)
-        return Pairs(await self.channel.unary(RANGE, RangeRequest(key=start, range_end=end, revision=revision)))
-
-    def scan(self, prefix: str | bytes = "", revision: int = 0) -> RangeReader:
-        """Like :meth:`get_prefix`, for any number of keys: they are read while the program iterates over them."""
-        return RangeReader(self.channel, as_bytes(prefix), revision)
+        request = RangeRequest(key=start, range_end=end, revision=revision, limit=limit, keys_only=keys_only)
+        return Pairs(await self.channel.unary(RANGE, request))
 
     @returns_deferred
-    async def put(self, key: str | bytes, value: str | bytes, lease: GrantedLease | None = None) -> int:
+    async def count(self, prefix: str | bytes = "", revision: int = 0) -> int:
+        """The number of keys that start with ``prefix``."""
+        start, end = prefix_range(prefix)
+        request = RangeRequest(key=start, range_end=end, revision=revision, count_only=True)
+        return (await self.channel.unary(RANGE, request)).count
+
+    def scan(self, prefix: str | bytes = "", revision: int = 0, *, keys_only: bool = False) -> RangeReader:
+        """Like :meth:`get_prefix`, for any number of keys: they are read while the program iterates over them."""
+        return RangeReader(self.channel, as_bytes(prefix), revision, keys_only=keys_only)
+
+    @returns_deferred
+    async def put(
+        self, key: str | bytes, value: str | bytes, lease: GrantedLease | None = None, *, ttl_s: int | None = None
+    ) -> int:
         """Set a key, and return the revision of this change.
 
         Args:
             lease: the key is deleted when this lease ends.
+            ttl_s: the key is deleted after this time instead, unless it is put again.
         """
-        response = await self.channel.unary(PUT, put_request(key, value, lease))
-        return response.header.revision
+        request = put_request(key, value, lease)
+        putting = self.channel.unary(PUT, request) if ttl_s is None else put_expiring(self.channel, request, ttl_s)
+        return (await putting).header.revision
+
+    @returns_deferred
+    async def put_json(
+        self, key: str | bytes, value: object, lease: GrantedLease | None = None, *, ttl_s: int | None = None
+    ) -> int:
+        """Like :meth:`put`, with the value as JSON."""
+        return await self.put(key, to_json(value), lease, ttl_s=ttl_s)
+
+    @returns_deferred
+    async def update(self, key: str | bytes, function: Callable[[bytes | None], str | bytes]) -> bytes:
+        """Set a key to what ``function`` makes of its value, or of None, and return that. The key keeps its lease.
+
+        The function is called again if another client changes the key meanwhile.
+
+        Raises:
+            ContentionError: that has happened a hundred times. Nothing was written.
+            KVError: as for :meth:`put`; after UNAVAILABLE or DEADLINE_EXCEEDED, the value may have been written.
+        """
+        attempts = count(1)
+        while True:
+            found = await self.get(key)
+            value = as_bytes(function(None if found is None else found.value))
+            if await replace_value(self.channel, as_bytes(key), found, value, next(attempts)):
+                return value
+
+    @returns_deferred
+    async def update_json(self, key: str | bytes, function: Callable[[Any], Any], default: object = None) -> Any:
+        """Like :meth:`update`, for JSON. If the key does not exist, ``function`` gets ``default``."""
+        return json.loads(await self.update(key, on_json(key, function, default)))
 
     @returns_deferred
     async def delete(self, key: str | bytes) -> bool:
@@ -209,9 +276,18 @@ class Client:
         """A lease that keeps itself alive, from ``async with`` or :meth:`Lease.grant` on."""
         return Lease(self.channel, ttl_s)
 
-    def lock(self, name: str | bytes, lease: GrantedLease) -> Lock:
-        """A lock that is lost when ``lease`` ends."""
-        return Lock(self.channel, as_bytes(name), granted_id(lease))
+    def lock(
+        self, name: str | bytes, lease: GrantedLease | None = None, *, ttl_s: int = 10, timeout_s: float | None = None
+    ) -> Lock:
+        """A lock that is lost when ``lease`` ends. Without one, it has a lease of its own while it is held.
+
+        Args:
+            ttl_s: of its own lease: how long the lock remains if this program crashes.
+            timeout_s: how long to wait for the lock before a TimeoutError; None: for ever.
+        """
+        if lease is None:
+            return LeasedLock(self.channel, as_bytes(name), checked_ttl(ttl_s), timeout_s)
+        return Lock(self.channel, as_bytes(name), granted_id(lease), lease, timeout_s)
 
     def election(self, name: str | bytes, lease: GrantedLease | None = None) -> Election:
         """An election. Without a lease, one can only observe it."""
@@ -235,6 +311,22 @@ class Client:
             on_change: called for each change after the mapping has it. It may be an ``async`` function.
         """
         return Mirror(self.channel, as_bytes(prefix), on_change)
+
+    def mirror_text(
+        self, prefix: str | bytes, on_change: Callable[[str, str | None], object] | None = None
+    ) -> DecodedMirror[str]:
+        """Like :meth:`mirror`, with strings, and with keys that lack the prefix.
+
+        Args:
+            on_change: gets such a key and its new value, or None if it has none any more.
+        """
+        return DecodedMirror(self.mirror, prefix, bytes.decode, on_change)
+
+    def mirror_json(
+        self, prefix: str | bytes, on_change: Callable[[str, Any], object] | None = None
+    ) -> DecodedMirror[Any]:
+        """Like :meth:`mirror_text`, for values that are JSON."""
+        return DecodedMirror(self.mirror, prefix, json.loads, on_change)
 
     def register(
         self,

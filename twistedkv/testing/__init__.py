@@ -24,6 +24,8 @@ from urllib.parse import urlsplit
 if TYPE_CHECKING:
     from urllib.request import OpenerDirector
 
+    from twistedkv.client import BlockingClient, Client
+
 _EVERYTHING: Final = base64.b64encode(b"\0").decode()
 _PROCESS: Final = "import gc; gc.disable(); from twistedkv.testing.process import main; main()"
 _LOG_TAIL: Final = 2000
@@ -49,9 +51,31 @@ class Server:
         self.host, self.port = str(address.hostname), int(address.port or 0)
         self.ca_file = self.cert_file = self.key_file = ""
         self._opener: OpenerDirector | None = None
+        self._clients: list[BlockingClient] = []
         if address.scheme == "https" and (directory / "pki").exists():
             files = ("ca.crt", "client.crt", "client.key")
             self.ca_file, self.cert_file, self.key_file = (str(directory / "pki" / name) for name in files)
+
+    def client(self, **options: Any) -> BlockingClient:
+        """A new client of this server, which is closed with the fixture or the block. ``options`` are its arguments."""
+        from twistedkv.client import BlockingClient  # see _call
+
+        self._clients.append(BlockingClient(self.url, **self._files() | options))
+        return self._clients[-1]
+
+    def async_client(self, **options: Any) -> Client:
+        """A new client for asyncio or Twisted. Use it in an ``async with`` block."""
+        from twistedkv.client import Client  # see _call
+
+        return Client(self.url, **self._files() | options)
+
+    def close_clients(self) -> None:
+        """Close what :meth:`client` has returned."""
+        while self._clients:
+            self._clients.pop().close()
+
+    def _files(self) -> dict[str, Any]:
+        return {"ca_file": self.ca_file, "cert_file": self.cert_file, "key_file": self.key_file}
 
     def put(self, key: str | bytes, value: str | bytes) -> None:
         """Set a key. Strings are encoded as UTF-8."""
@@ -204,4 +228,5 @@ def server(tls: bool = True, **options: Any) -> Iterator[ServerProcess]:
         try:
             yield running
         finally:
+            running.close_clients()
             running.kill()

@@ -24,8 +24,9 @@ def etcd_server(etcd_options: dict[str, Any]) -> Iterator[ServerProcess]:
 
 
 @pytest.fixture
-def etcd(etcd_server: ServerProcess) -> ServerProcess:
+def etcd(etcd_server: ServerProcess) -> Iterator[ServerProcess]:
     """The server, without any keys. It runs, even if the last test has stopped it."""
     etcd_server.start()
     etcd_server.clear()
-    return etcd_server
+    yield etcd_server
+    etcd_server.close_clients()

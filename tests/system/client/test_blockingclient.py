@@ -176,6 +176,21 @@ class BlockingClientTests(ServerCase):
         self.assertRaises(CompactedError, next, self.kv.watch("k", revision=revision))
         self.assertRaises(ValueError, BlockingClient, "ftp://kv")
 
+    def test_updates_and_locks_in_threads(self) -> None:
+        """No increment is lost, whether by an update whose function uses the client, or under a shared lock."""
+        lock = self.kv.lock("job")
+
+        def work(_: int) -> None:
+            self.kv.update_json("n/updated", lambda old: old + 1 + self.kv.count("none/"), default=0)
+            with lock:
+                self.kv.put_json("n/locked", self.kv.get_json("n/locked", 0) + 1, ttl_s=600)
+
+        with ThreadPoolExecutor(8) as threads:
+            list(threads.map(work, range(24)))
+        with self.kv.mirror_text("n/") as numbers:
+            self.assertEqual((dict(numbers), numbers.is_current), ({"locked": "24", "updated": "24"}, True))
+        self.assertEqual([pair.value for pair in self.kv.scan("n/", keys_only=True)], [b"", b""])
+
     def test_threads(self) -> None:
         """Threads share a client. Each gets the results of its own calls."""
 

@@ -47,3 +47,8 @@ def empty_member() -> testing.ServerProcess:
 def localized(code: str, member: testing.ServerProcess) -> str:
     """Replace the URL and the certificates of ``make serve`` with those of ``member``."""
     return code.replace("https://127.0.0.1:2379", member.url).replace("data/pki", str(Path(member.ca_file).parent))
+
+
+def variables_for(member: testing.ServerProcess) -> dict[str, str]:
+    """Return the variables that lead ``Client()`` to ``member``, whose certificates it has to find by itself."""
+    return {"TWISTEDKVCTL_ENDPOINTS": member.url}

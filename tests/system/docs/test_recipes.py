@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 import signal
 import subprocess
@@ -13,8 +14,7 @@ from typing import IO
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.servers.processes import HANG_S, free_ports
-from tests.system.docs.examples import announced, empty_member, localized, python_examples
-from twistedkv.client import BlockingClient
+from tests.system.docs.examples import announced, empty_member, python_examples, variables_for
 
 
 class RecipeTests(SynchronousTestCase):
@@ -22,14 +22,14 @@ class RecipeTests(SynchronousTestCase):
 
     def setUp(self) -> None:
         member = empty_member()
-        files = {"ca_file": member.ca_file, "cert_file": member.cert_file, "key_file": member.key_file}
-        self.kv = BlockingClient(member.url, **files, timeout_s=HANG_S)
-        self.addCleanup(self.kv.close)
+        self.kv = member.client(timeout_s=HANG_S)
+        self.addCleanup(member.close_clients)
+        self.environment = os.environ | variables_for(member)
         self.since = self.kv.put("test", self.id())  # watches begin here, after the changes of earlier tests
         self.directory = Path(self.mktemp())
         self.directory.mkdir()
         store, *self.recipes = python_examples("recipes.md")
-        self.save("store.py", localized(store, member))
+        self.save("store.py", store)
 
     def save(self, name: str, program: str) -> None:
         (self.directory / name).write_text(program)
@@ -44,6 +44,7 @@ class RecipeTests(SynchronousTestCase):
         process = subprocess.Popen(
             [sys.executable, *arguments],
             cwd=self.directory,
+            env=self.environment,
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
             text=True,
@@ -83,6 +84,37 @@ class RecipeTests(SynchronousTestCase):
         self.kv.put("settings/motto", "festina lente")
         while (text := page()) != b"festina lente":
             self.assertEqual(text, b"no motto")
+
+    def test_fastapi(self) -> None:
+        """The application has its flags from the start and counts visits, also when it is started a second time."""
+        self.save("shop.py", self.recipe("FastAPI"))
+        self.kv.put_json("flags/sale", True)
+        program = """
+import shop, warnings
+warnings.simplefilter("ignore")
+from fastapi.testclient import TestClient
+for _ in range(2):
+    with TestClient(shop.app) as web:
+        print(*web.get("/").json().values())
+"""
+        self.assert_prints(program, "1 True True", "2 True True")
+
+    def test_django(self) -> None:
+        """The site closes without a restart."""
+        self.save("closing.py", self.recipe("HttpResponse"))
+        self.save("urls.py", "urlpatterns = []")
+        program = """
+import django, django.conf, django.test, store
+django.conf.settings.configure(MIDDLEWARE=["closing.middleware"], ROOT_URLCONF="urls", ALLOWED_HOSTS=["*"])
+django.setup()
+web = django.test.Client()
+print(web.get("/").status_code)
+store.kv.put("site/closed", "Back at noon", ttl_s=60)
+while (page := web.get("/")).status_code == 404:
+    pass
+print(page.status_code, page.text)
+"""
+        self.assert_prints(program, "404", "503 Back at noon")
 
     def test_background_job(self) -> None:
         """One process runs the job. When that is killed, the other one takes over."""
@@ -128,7 +160,7 @@ class RecipeTests(SynchronousTestCase):
         """It waits for the one before, or gives up."""
         program = self.recipe("copy_files")
         self.assert_prints(program, "copying", "restarting")
-        with self.kv.lease(30) as lease, self.kv.lock("deployment", lease):
+        with self.kv.lock("deployment"):
             second = self.start("-c", program.replace("timeout_s=60", "timeout_s=0.1"))
             self.assertEqual(second.communicate(timeout=HANG_S), ("", "another deployment is running\n"))
             self.assertEqual(second.returncode, 1)

@@ -53,8 +53,10 @@ class NameTests(SynchronousTestCase):
         for kind in filter(inspect.isclass, (getattr(client, name) for name in client.__all__)):
             for name, member in inspect.getmembers(kind):
                 function = getattr(member, "fget", member)
-                if not name.startswith("_") and inspect.isfunction(function) and not issubclass(kind, Exception):
+                is_public = not name.startswith("_") or name in ("__enter__", "__aenter__", "__aiter__", "__next__")
+                if is_public and inspect.isfunction(function) and not issubclass(kind, Exception):
                     returned.update(re.findall(r"\b[A-Z]\w+", str(function.__annotations__.get("return"))))
+        returned.update(type(each).__name__ for each in vars(client.Key("k")).values() if not isinstance(each, bytes))
         self.assertIn("Lease", returned)
         self.assertEqual(returned - {*client.__all__, *dir(typing), "None", "Deferred", "Future"}, set())
 
@@ -77,7 +79,18 @@ class SameNamesTests(SynchronousTestCase):
     def test_methods(self) -> None:
         """Only what is meant for other modules of the library is missing."""
         internal = {"over", "begin", "inherit", "has_begun", "last_error", "key", "header", "keys", "get"}
-        for each in ("Client", "Election", "Leading", "Lease", "Lock", "Mirror", "Registration", "Changes"):
+        internal.add("check_permission")
+        for each in (
+            "Client",
+            "Election",
+            "Leading",
+            "Lease",
+            "Lock",
+            "Mirror",
+            "DecodedMirror",
+            "Registration",
+            "Changes",
+        ):
             kind, ours = getattr(client, each), dict(self.public(getattr(client, f"Blocking{each}")))
             for name, parameters in self.public(kind):
                 if name in internal or (name == "__init__" and kind is not client.Client):

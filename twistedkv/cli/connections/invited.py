@@ -9,8 +9,8 @@ from pathlib import Path
 from typing import Final
 
 from twistedkv.app.pki.authority import Certificates, own_key
-from twistedkv.cli.connections.target import Profile, profiles_file
 from twistedkv.cli.failures import CommandError, Status
+from twistedkv.client.finding.profiles import Profile, profiles_file
 from twistedkv.client.invitations import attempts_in, begin_attempt, name_of, redeem
 from twistedkv.client.transport.renewal import check_file
 from twistedkv.config.invitations import Token

@@ -10,20 +10,14 @@ import click
 from twistedkv.cli.admin.certs import load_certificates, subject_text
 from twistedkv.cli.command import Command, Group, settings
 from twistedkv.cli.connections.invited import accept, invitation_in
-from twistedkv.cli.connections.target import (
-    LOCAL,
-    Profile,
-    load_profiles,
-    overriding_variables,
-    run_password_command,
-    save_profiles,
-    use_own_certificates,
-)
+from twistedkv.cli.connections.target import get_profile, load_profiles, run_password_command, save_profiles
 from twistedkv.cli.failures import CommandError, Status, as_command_error
 from twistedkv.cli.options import Settings
 from twistedkv.cli.session import open_channel, process_reactor, run_reactor
 from twistedkv.cli.terminal import prompting, show_table
 from twistedkv.client import methods
+from twistedkv.client.finding.profiles import LOCAL, Profile
+from twistedkv.client.finding.target import overriding_variables, use_own_certificates
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.endpoints import ConnectError, Endpoint
 from twistedkv.errors import AuthFailedError, Code, KVError, PermissionDeniedError, UserEmptyError, UserNotFoundError
@@ -247,7 +241,7 @@ def list_profiles() -> None:
 def use(name: str) -> None:
     """Make a saved connection the default. `local` is the member on this machine."""
     profiles = load_profiles()
-    profiles.get(name)
+    get_profile(profiles, name)
     profiles.current = name
     save_profiles(profiles)
     click.echo(f"Profile {name} is now the default.")
@@ -259,7 +253,7 @@ def use(name: str) -> None:
 def remove_profile(name: str) -> None:
     """Remove a saved connection."""
     profiles = load_profiles()
-    profiles.get(name)
+    get_profile(profiles, name)
     profiles.saved.pop(name, None)
     if profiles.current == name:
         profiles.current = LOCAL

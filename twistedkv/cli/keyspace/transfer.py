@@ -20,6 +20,7 @@ from twistedkv.cli.failures import CommandError, Status
 from twistedkv.cli.files import STREAM, open_output, seekable_input
 from twistedkv.cli.keyspace.copying import LEASE_ADVICE, Item, KeyWriter, copy_after_asking
 from twistedkv.cli.keyspace.records import Format, RecordError, json_format, read_records, yaml_format
+from twistedkv.cli.keyspace.revisions import parse_past_time, resolve_point
 from twistedkv.cli.keyspace.scan import Scan
 from twistedkv.cli.keyspace.syntax import CHUNK
 from twistedkv.cli.session import run_connected
@@ -32,7 +33,8 @@ from twistedkv.client.transport.channel import Channel
 @click.option("-o", "--output", metavar="FILE", default=STREAM, help="Output file; appears only when it is complete.")
 @click.option("--yaml/--json", "as_yaml", default=None, help="Write YAML or JSON. [default: by the file's name]")
 @revision_option
-def export(prefix: str, output: str, as_yaml: bool | None, revision: int) -> None:
+@click.option("--at", "time", metavar="TIME", help='Export the data as of this time, such as "1 hour ago".')
+def export(prefix: str, output: str, as_yaml: bool | None, revision: int, time: str | None) -> None:
     """Export keys to a JSON or YAML file.
 
     Writes all keys that start with PREFIX, and their values, as of one revision. `tkv import` reads the file.
@@ -43,6 +45,8 @@ def export(prefix: str, output: str, as_yaml: bool | None, revision: int) -> Non
       tkv export /config/ | jq '.[].key'
       tkv export | tkv --profile=test import --yes
     """
+    if time is not None and revision:
+        raise CommandError("`--rev` and `--at` cannot be set at the same time, choose one", Status.BAD_ARGUMENTS)
     if as_yaml is None:
         if output.lower().endswith(".env"):
             advice = "use a file name that ends with .json or .yaml, or add --json or --yaml"
@@ -52,7 +56,7 @@ def export(prefix: str, output: str, as_yaml: bool | None, revision: int) -> Non
     try:
         with open_output(output) as file:
             count, leased, at = run_connected(
-                lambda channel: _write_all(channel, os.fsencode(prefix), revision, style, file)
+                lambda channel: _write_all(channel, os.fsencode(prefix), revision, time, style, file)
             )
     except BrokenPipeError:  # the reader of standard output has exited
         raise
@@ -64,9 +68,11 @@ def export(prefix: str, output: str, as_yaml: bool | None, revision: int) -> Non
 
 
 async def _write_all(
-    channel: Channel, prefix: bytes, revision: int, style: Format, file: BinaryIO
+    channel: Channel, prefix: bytes, revision: int, time: str | None, style: Format, file: BinaryIO
 ) -> tuple[int, int, int]:
     """Returns the number of keys, how many of them have a lease, and the revision."""
+    if time is not None:
+        revision = await resolve_point(channel, parse_past_time(time, "; for a revision, use --rev"))
     scan = Scan(channel, prefix, revision)
     count = leased = 0
     file.write(style.begin.encode())

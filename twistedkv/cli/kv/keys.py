@@ -29,6 +29,7 @@ from twistedkv.cli.session import ask, ask_first_server, run_connected
 from twistedkv.client import methods
 from twistedkv.client.transport.retry import is_transient
 from twistedkv.errors import Code, CompactedError, KVError
+from twistedkv.gocompat.durations import parse_duration_s
 from twistedkv.gocompat.words import parse_int
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.keys import FROM_KEY, prefix_range
@@ -51,10 +52,13 @@ _DELETE_DELAY_S: Final = 2.0
 @click.command(cls=Command)
 @click.argument("arguments", nargs=-1, metavar="KEY [VALUE]", shell_complete=complete_key)
 @click.option("--lease", default="0", metavar="ID", help="Attach the key to this lease.")
+@click.option("--ttl", metavar="DURATION", help="Delete the key after this time, such as 90 (seconds) or 5m.")
 @prev_kv_option
 @click.option("--ignore-value", is_flag=True, help="Keep the current value.")
 @click.option("--ignore-lease", is_flag=True, help="Keep the current lease.")
-def put(arguments: tuple[str, ...], lease: str, prev_kv: bool, ignore_value: bool, ignore_lease: bool) -> None:
+def put(
+    arguments: tuple[str, ...], lease: str, ttl: str | None, prev_kv: bool, ignore_value: bool, ignore_lease: bool
+) -> None:
     """Put a key. Without VALUE, read the value from standard input.
 
     Write "--" before a value that starts with a dash.
@@ -63,10 +67,25 @@ def put(arguments: tuple[str, ...], lease: str, prev_kv: bool, ignore_value: boo
     Examples:
       tkv put greeting hello
       tkv put greeting -- -hello-
+      tkv put maintenance on --ttl=30m
       tkv put motd < /etc/motd
     """
     request = put_request(arguments, lease, prev_kv, ignore_value, ignore_lease)
-    show_response(ask(methods.PUT, request))
+    if ttl is None:
+        show_response(ask(methods.PUT, request))
+        return
+    from twistedkv.client.kv.values import put_expiring  # imports Twisted
+
+    if request.lease or ignore_lease:
+        raise _exclusive("--ttl", "--lease" if request.lease else "--ignore-lease")
+    ttl_s = 0.0
+    with suppress(ValueError):
+        ttl_s = int(ttl) if ttl.isdecimal() else parse_duration_s(ttl)
+    if not 1 <= ttl_s < 2**63 or ttl_s % 1:
+        raise CommandError(
+            f"--ttl needs whole seconds, at least 1, such as 90 or 5m, not {ttl!r}", Status.BAD_ARGUMENTS
+        )
+    show_response(run_connected(lambda channel: put_expiring(channel, request, int(ttl_s))))
 
 
 @click.command(cls=Command)

@@ -17,10 +17,10 @@ from twistedkv.cli.arguments import prefix_option, prev_kv_option
 from twistedkv.cli.command import Command, arguments_after_dashes, settings
 from twistedkv.cli.completion import complete_key
 from twistedkv.cli.failures import CommandError, Status, hint
-from twistedkv.cli.options import PREFIXES
 from twistedkv.cli.output import Fields, Line, Unquoted, header_fields, pair_fields, pair_lines, quoted, show
 from twistedkv.cli.programs import run_program
 from twistedkv.cli.session import run_connected
+from twistedkv.client.finding.target import PREFIXES
 from twistedkv.client.kv.watcher import Watcher, cancel_error
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.endpoints import ConnectError

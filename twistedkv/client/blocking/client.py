@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import datetime
 from functools import partial
-from typing import Any, TypeVar
+from itertools import count
+from typing import Any, TypeVar, overload
 
 from twisted.internet.defer import Deferred
 
-from twistedkv.client.awaitable import Iteration
+from twistedkv.client.awaitable import Iteration, returns_deferred
 from twistedkv.client.blocking.thread import LoopThread
 from twistedkv.client.blocking.wrappers import (
     BlockingChanges,
+    BlockingDecodedMirror,
     BlockingElection,
     BlockingLeading,
     BlockingLease,
@@ -25,11 +28,15 @@ from twistedkv.client.concurrency.checks import Check
 from twistedkv.client.kv.changes import Change
 from twistedkv.client.kv.instances import Instance
 from twistedkv.client.kv.txn import GrantedLease, Outcome
+from twistedkv.client.kv.values import on_json, replace_value, to_json
+from twistedkv.client.opening import channel_opener, describe
 from twistedkv.client.transport.channel import TIMEOUT_S
-from twistedkv.client.transport.endpoints import FileName, split_endpoints
+from twistedkv.client.transport.endpoints import FileName, file_names
+from twistedkv.pb.keys import as_bytes
 from twistedkv.pb.kv_pb2 import KeyValue
 from twistedkv.pb.methods import Method, Q, R
 from twistedkv.pb.rpc_pb2 import Compare, RequestOp
+from twistedkv.protocols.tls.contexts import TLSConfig
 
 T = TypeVar("T")
 
@@ -42,6 +49,7 @@ class BlockingClient:
 
     Args:
         endpoints: URLs of the cluster's servers, also as a list or with commas; the next one is used when one fails.
+            Without any, the client finds its servers as ``tkv`` does: by variables, the profile, or on this machine.
         ca_file: certificates of authorities to trust, instead of the system's.
         cert_file, key_file: the client's certificate.
         user, password: for a cluster with authentication.
@@ -60,20 +68,16 @@ class BlockingClient:
         timeout_s: float = TIMEOUT_S,
         tls: object = None,
     ) -> None:
-        self._make = partial(
-            Client,
-            split_endpoints(endpoints),
-            ca_file=ca_file,
-            cert_file=cert_file,
-            key_file=key_file,
-            user=user,
-            password=password,
-            timeout_s=timeout_s,
-            tls=tls,
-        )
-        self._make()  # checks the arguments; the first call starts the thread
+        cert_file, key_file, ca_file = file_names(cert_file, key_file, ca_file)
+        files = TLSConfig(cert_file, key_file, ca_file)
+        self._open = channel_opener(
+            endpoints, files, user, password, timeout_s, tls
+        )  # the first call starts the thread
         self._timeout_s = timeout_s
         self._clients: dict[LoopThread, Client] = {}  # only that of this process is in use
+
+    def __repr__(self) -> str:
+        return describe("BlockingClient", self._open.args[0])
 
     def __getstate__(self) -> dict[str, Any]:
         """What another process needs that gets this client as an argument, for example from ``multiprocessing``."""
@@ -85,19 +89,65 @@ class BlockingClient:
         """A key's value, with its revisions; None if it does not exist. ``revision``: read an older value."""
         return self._run(lambda kv: kv.get(key, revision))
 
-    def get_prefix(self, prefix: str | bytes, revision: int = 0) -> Pairs:
-        """All keys that start with ``prefix``."""
-        return self._run(lambda kv: kv.get_prefix(prefix, revision))
+    @overload
+    def get_text(self, key: str | bytes) -> str | None: ...
+    @overload
+    def get_text(self, key: str | bytes, default: T) -> str | T: ...
+    def get_text(self, key: str | bytes, default: object = None) -> Any:
+        """A key's value as a string, or ``default`` if it does not exist. Raises a ValueError if it is not UTF-8."""
+        return self._run(lambda kv: kv.get_text(key, default))
 
-    def scan(self, prefix: str | bytes = "", revision: int = 0) -> Iterator[KeyValue]:
+    def get_json(self, key: str | bytes, default: object = None) -> Any:
+        """What a key's JSON means, or ``default`` if it does not exist. Raises a ValueError if it is not JSON."""
+        return self._run(lambda kv: kv.get_json(key, default))
+
+    def get_prefix(self, prefix: str | bytes, revision: int = 0, *, limit: int = 0, keys_only: bool = False) -> Pairs:
+        """The keys that start with ``prefix``: all, or the first ``limit``. With ``keys_only``, values are empty."""
+        return self._run(lambda kv: kv.get_prefix(prefix, revision, limit=limit, keys_only=keys_only))
+
+    def count(self, prefix: str | bytes = "", revision: int = 0) -> int:
+        """The number of keys that start with ``prefix``."""
+        return self._run(lambda kv: kv.count(prefix, revision))
+
+    def scan(self, prefix: str | bytes = "", revision: int = 0, *, keys_only: bool = False) -> Iterator[KeyValue]:
         """Like :meth:`get_prefix`, for any number of keys: they are read while the program iterates over them."""
         thread, client = self._connect()
-        for page in thread.iterate(Iteration(client.scan(prefix, revision).pages())):
+        for page in thread.iterate(Iteration(client.scan(prefix, revision, keys_only=keys_only).pages())):
             yield from page
 
-    def put(self, key: str | bytes, value: str | bytes, lease: GrantedLease | None = None) -> int:
-        """Set a key, and return the revision of this change. The key is deleted when ``lease`` ends."""
-        return self._run(lambda kv: kv.put(key, value, lease))
+    def put(
+        self, key: str | bytes, value: str | bytes, lease: GrantedLease | None = None, *, ttl_s: int | None = None
+    ) -> int:
+        """Set a key, and return the revision of this change. It is deleted when ``lease`` ends, or after ``ttl_s``."""
+        return self._run(lambda kv: kv.put(key, value, lease, ttl_s=ttl_s))
+
+    def put_json(
+        self, key: str | bytes, value: object, lease: GrantedLease | None = None, *, ttl_s: int | None = None
+    ) -> int:
+        """Like :meth:`put`, with the value as JSON."""
+        return self.put(key, to_json(value), lease, ttl_s=ttl_s)
+
+    def update(self, key: str | bytes, function: Callable[[bytes | None], str | bytes]) -> bytes:
+        """Set a key to what ``function`` makes of its value, or of None, and return that. The key keeps its lease.
+
+        The function is called again if another client changes the key meanwhile.
+
+        Raises:
+            ContentionError: that has happened a hundred times. Nothing was written.
+            KVError: as for :meth:`put`; after UNAVAILABLE or DEADLINE_EXCEEDED, the value may have been written.
+        """
+        thread, client = self._connect()
+        attempts = count(1)
+        while True:
+            found = self.get(key)
+            value = as_bytes(function(None if found is None else found.value))  # in this thread, so it may block
+            replace = partial(returns_deferred(replace_value), client.channel, as_bytes(key), found, value)
+            if thread.run(partial(replace, next(attempts))):
+                return value
+
+    def update_json(self, key: str | bytes, function: Callable[[Any], Any], default: object = None) -> Any:
+        """Like :meth:`update`, for JSON. If the key does not exist, ``function`` gets ``default``."""
+        return json.loads(self.update(key, on_json(key, function, default)))
 
     def delete(self, key: str | bytes) -> bool:
         """Delete a key. Returns whether it existed."""
@@ -142,10 +192,17 @@ class BlockingClient:
         thread, client = self._connect()
         return BlockingLease(thread, client.lease(ttl_s))
 
-    def lock(self, name: str | bytes, lease: GrantedLease) -> BlockingLock:
-        """A lock that is lost when ``lease`` ends."""
+    def lock(
+        self, name: str | bytes, lease: GrantedLease | None = None, *, ttl_s: int = 10, timeout_s: float | None = None
+    ) -> BlockingLock:
+        """A lock that is lost when ``lease`` ends. Without one, it has a lease of its own while it is held.
+
+        Args:
+            ttl_s: of its own lease: how long the lock remains if this program crashes.
+            timeout_s: how long to wait for the lock before a TimeoutError; None: for ever.
+        """
         thread, client = self._connect()
-        return BlockingLock(thread, client.lock(name, lease))
+        return BlockingLock(thread, client.lock(name, lease, ttl_s=ttl_s, timeout_s=timeout_s))
 
     def election(self, name: str | bytes, lease: GrantedLease | None = None) -> BlockingElection:
         """An election. Without a lease, one can only observe it."""
@@ -171,6 +228,22 @@ class BlockingClient:
             on_change: called for each change after the mapping has it, in a thread of its own.
         """
         return BlockingMirror(self._connect, prefix, on_change, self._timeout_s)
+
+    def mirror_text(
+        self, prefix: str | bytes, on_change: Callable[[str, str | None], object] | None = None
+    ) -> BlockingDecodedMirror[str]:
+        """Like :meth:`mirror`, with strings, and with keys that lack the prefix.
+
+        Args:
+            on_change: gets such a key and its new value, or None if it has none any more.
+        """
+        return BlockingDecodedMirror(self.mirror, prefix, bytes.decode, on_change)
+
+    def mirror_json(
+        self, prefix: str | bytes, on_change: Callable[[str, Any], object] | None = None
+    ) -> BlockingDecodedMirror[Any]:
+        """Like :meth:`mirror_text`, for values that are JSON."""
+        return BlockingDecodedMirror(self.mirror, prefix, json.loads, on_change)
 
     def register(
         self,
@@ -219,5 +292,5 @@ class BlockingClient:
         thread = LoopThread.current()
         client = self._clients.get(thread)
         if client is None:  # of several threads, all get the first one's client
-            client = self._clients.setdefault(thread, self._make(reactor=thread.reactor))
+            client = self._clients.setdefault(thread, Client.over(self._open(thread.reactor)))
         return thread, client

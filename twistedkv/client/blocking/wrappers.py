@@ -17,6 +17,7 @@ from typing import Final, Generic, Self, TypeVar
 
 from twistedkv.client.blocking.thread import LoopThread
 from twistedkv.client.client import Client
+from twistedkv.client.concurrency.decoded import Decoding
 from twistedkv.client.concurrency.election import Election, NotElectedError
 from twistedkv.client.concurrency.leading import RESTART_S, Leading, is_outage, log_restart
 from twistedkv.client.concurrency.lease import Lease
@@ -40,6 +41,9 @@ class _Block(Generic[Wrapped]):
     def __init__(self, thread: LoopThread, wrapped: Wrapped) -> None:
         self._thread = thread
         self._wrapped: Wrapped = wrapped
+
+    def __repr__(self) -> str:
+        return repr(self._wrapped)
 
     def __enter__(self) -> Self:
         self._thread.run(self._wrapped.__aenter__)
@@ -114,6 +118,11 @@ class BlockingLock(_Block[Lock]):
     """A lock that belongs to a lease: ``with lock``."""
 
     @property
+    def is_held(self) -> bool:
+        """Whether we have acquired the lock, and its lease is alive. For writes, use :attr:`held`."""
+        return not self._thread.is_inherited and self._wrapped.is_held
+
+    @property
     def held(self) -> Compare:
         """A condition for transactions: refuse them if we have lost the lock, even if we don't know that yet."""
         return self._wrapped.held
@@ -143,6 +152,9 @@ class BlockingElection:
     def __init__(self, thread: LoopThread, election: Election) -> None:
         self._thread = thread
         self._election = election
+
+    def __repr__(self) -> str:
+        return repr(self._election)
 
     @property
     def revision(self) -> int:
@@ -376,6 +388,14 @@ class BlockingMirror(Mapping[str | bytes, bytes]):
         """The revision of the last change that it includes."""
         return self._current(self._timeout_s).revision
 
+    @property
+    def is_current(self) -> bool:
+        """Whether it follows the cluster. If not, it has the last known values, or none. Begins it, as a read does."""
+        try:
+            return self._current(self._timeout_s).is_current
+        except (KVError, TimeoutError):
+            return False
+
     def _current(self, timeout_s: float | None) -> Mirror:
         """The mirror of this process, after it has read all keys."""
         thread, client = self._connect()
@@ -397,6 +417,17 @@ class BlockingMirror(Mapping[str | bytes, bytes]):
                 self._mirrors.pop(thread, None)
                 raise
         return mirror
+
+
+class BlockingDecodedMirror(Decoding[BlockingMirror, T]):
+    """A :class:`BlockingMirror` of text or JSON, whose keys are strings without the prefix."""
+
+    def __enter__(self) -> Self:
+        self._raw.__enter__()
+        return self
+
+    def __exit__(self, *exception: object) -> None:
+        self._raw.__exit__()
 
 
 def _in_own_thread(on_change: Callable[[Change], object]) -> Callable[[Change], object]:

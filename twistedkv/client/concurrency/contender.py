@@ -64,6 +64,10 @@ class Contender:
         self.revision = 0
         self.header = ResponseHeader()
 
+    def __repr__(self) -> str:
+        state = f"entered at revision {self.revision}" if self.revision else "not entered"
+        return f"<{type(self).__name__} {self._prefix[:-1].decode(errors='replace')!r}: {state}>"
+
     async def _acquire(self, value: bytes, lost: type[KVError]) -> None:
         """Enter the queue, and wait until our key is the oldest one. If this is cancelled or fails, leave the queue.
 

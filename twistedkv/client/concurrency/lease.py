@@ -69,6 +69,10 @@ class Lease:
         self.id = 0
         self.ttl_s = ttl_s
 
+    def __repr__(self) -> str:
+        state = "alive" if self.is_alive else "ended" if self.id else "not granted"
+        return f"<lease {self.id:x} of {self.ttl_s} s: {state}>"
+
     @property
     def is_alive(self) -> bool:
         """Whether it is granted, and neither revoked nor expired, even if this program was suspended meanwhile."""

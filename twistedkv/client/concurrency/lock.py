@@ -2,8 +2,13 @@
 
 from __future__ import annotations
 
+from twisted.internet import defer
+
 from twistedkv.client.awaitable import returns_deferred
 from twistedkv.client.concurrency.contender import Contender
+from twistedkv.client.concurrency.lease import Lease
+from twistedkv.client.kv.txn import GrantedLease
+from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import KVError
 from twistedkv.pb.keys import created_at
 from twistedkv.pb.rpc_pb2 import Compare
@@ -16,7 +21,33 @@ class LockLostError(KVError):
 
 
 class Lock(Contender):
-    """A lock that belongs to a lease: ``async with lock``."""
+    """A lock that belongs to a lease: ``async with lock``.
+
+    Args:
+        lease: the one with ``lease_id``, if it can tell whether it is alive.
+        timeout_s: how long :meth:`acquire` waits; None: for ever.
+    """
+
+    def __init__(
+        self,
+        channel: Channel,
+        name: bytes,
+        lease_id: int = 0,
+        lease: GrantedLease | None = None,
+        timeout_s: float | None = None,
+    ) -> None:
+        super().__init__(channel, name, lease_id)
+        self._lease = lease
+        self._timeout_s = timeout_s
+        self._is_acquired = False
+
+    def __repr__(self) -> str:
+        return f"<lock {self._prefix[:-1].decode(errors='replace')!r}: {'held' if self.is_held else 'not held'}>"
+
+    @property
+    def is_held(self) -> bool:
+        """Whether we have acquired the lock, and its lease is alive. For writes, use :attr:`held`."""
+        return self._is_acquired and getattr(self._lease, "is_alive", True)
 
     @property
     def held(self) -> Compare:
@@ -29,13 +60,20 @@ class Lock(Contender):
 
         Raises:
             LockLostError: the lease has expired.
+            TimeoutError: we do not have it after the lock's timeout.
         """
-        await self._acquire(b"", LockLostError)
+        taking = defer.Deferred.fromCoroutine(self._take())
+        if self._timeout_s is not None:
+            taking.addTimeout(self._timeout_s, self._channel.reactor)
+        try:
+            await taking
+        except defer.TimeoutError:
+            raise TimeoutError(f"the lock was not acquired within {self._timeout_s:g} s") from None
 
     @returns_deferred
     async def release(self) -> None:
         """Let the next client have the lock. Does nothing if it was lost."""
-        await self._leave()
+        await self._give_up()
 
     @returns_deferred
     async def __aenter__(self) -> Lock:
@@ -45,3 +83,41 @@ class Lock(Contender):
     @returns_deferred
     async def __aexit__(self, *exception: object) -> None:
         await self.release()
+
+    async def _take(self) -> None:
+        await self._acquire(b"", LockLostError)
+        self._is_acquired = True
+
+    async def _give_up(self) -> None:
+        self._is_acquired = False
+        await self._leave()
+
+
+class LeasedLock(Lock):
+    """A lock that has a new lease each time it is acquired. Tasks and threads that share it take turns."""
+
+    _lease: Lease
+
+    def __init__(self, channel: Channel, name: bytes, ttl_s: int, timeout_s: float | None) -> None:
+        super().__init__(channel, name, 0, Lease(channel, ttl_s), timeout_s)
+        self._turn = defer.DeferredLock()
+
+    async def _take(self) -> None:
+        await self._turn.acquire()
+        lease = self._lease = Lease(self._channel, self._lease.ttl_s)
+        try:
+            await lease.grant()
+            self._lease_id, self.key = lease.id, self._prefix + b"%x" % lease.id
+            await super()._take()
+        except Exception:
+            lease.revoke().addErrback(lambda _: None)  # a cancelled caller cannot wait; if it fails, the lease expires
+            self._turn.release()
+            raise
+
+    async def _give_up(self) -> None:
+        if self._is_acquired:
+            self._is_acquired, self.revision = False, 0
+            try:
+                await self._lease.revoke()  # deletes our key
+            finally:
+                self._turn.release()

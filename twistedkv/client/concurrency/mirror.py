@@ -80,7 +80,10 @@ class Mirror(PersistentTask, Mapping[str | bytes, bytes]):
 
     @property
     def is_current(self) -> bool:
-        """Whether it follows the cluster. If not, it has the last known values."""
+        """Whether it follows the cluster. If not, it has the last known values.
+
+        A server without a leader ends the watch after a few seconds. A silent one is noticed by the channel's pings.
+        """
         return self._watcher is not None and self._watcher.is_connected
 
     def inherit(self, parent: Mirror) -> None:
@@ -108,7 +111,8 @@ class Mirror(PersistentTask, Mapping[str | bytes, bytes]):
         before, self._values, self.revision = self._values, values, reader.revision
         differing = [key for key in before | values if before.get(key) != values.get(key)] if self._begun else []
         changes = [Change(key, values.get(key), self.revision, before.get(key)) for key in differing]
-        self._succeeded()
+        if self._begun:
+            self._succeeded()
         self._report(changes)
         start, end = prefix_range(self._prefix)
         request = WatchCreateRequest(key=start, range_end=end, start_revision=self.revision + 1)
@@ -117,6 +121,8 @@ class Mirror(PersistentTask, Mapping[str | bytes, bytes]):
             async for response in watcher:
                 if response.canceled:
                     raise cancel_error(response)
+                if not self._begun:  # only now, so that the block begins with a mirror that is current
+                    self._succeeded()
                 for _, changes_of_revision in groupby(map(change_of, response.events), lambda each: each.revision):
                     self._apply(list(changes_of_revision))
 

@@ -46,6 +46,10 @@ class PersistentTask(ABC):
         self._pause_s = 0.0
         self._last_error: KVError | None = None
 
+    def __repr__(self) -> str:
+        state = "ended" if self._failure else self._last_error or ("running" if self._begun else "not begun")
+        return f"<{type(self).__name__} to {self._what}: {state}>"
+
     @abstractmethod
     async def _attempt(self) -> None:
         """Do the work, and call :meth:`_succeeded` when it has what it needs. Return or raise a KVError to repeat it.

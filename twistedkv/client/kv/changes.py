@@ -43,6 +43,9 @@ class Changes:
         self._entered = False
         self._unread: deque[Change] = deque()  # not in the generator, because the next loop gets a new one
 
+    def __repr__(self) -> str:
+        return repr(self._watcher)
+
     @returns_deferred
     async def __aenter__(self) -> Changes:
         self._entered = True

@@ -51,6 +51,9 @@ class RangeReader:
         self.revision = revision
         self.count = 0
 
+    def __repr__(self) -> str:
+        return f"<scan of {self.prefix.decode(errors='replace')!r}>"
+
     def __aiter__(self) -> Iteration[KeyValue]:
         return Iteration(self._pairs())
 

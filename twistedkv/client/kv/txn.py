@@ -88,6 +88,9 @@ class Key:
         self.mod_revision = Field(self.name, Compare.MOD)
         self.lease = Field(self.name, Compare.LEASE)
 
+    def __repr__(self) -> str:
+        return f"Key({self.name!r})"
+
     @property
     def exists(self) -> Compare:
         """Whether the key exists."""
@@ -129,6 +132,9 @@ class Outcome:
         self.revision: int = response.header.revision
         ranges = (each.response_range for each in response.responses if each.HasField("response_range"))
         self.found: Sequence[KeyValue | None] = [each.kvs[0] if each.kvs else None for each in ranges]
+
+    def __repr__(self) -> str:
+        return f"<transaction that {'succeeded' if self else 'did not succeed'} at revision {self.revision}>"
 
     def __bool__(self) -> bool:
         return self.succeeded

@@ -67,6 +67,10 @@ class Watcher:
         self._last_reason = ""
         self._has_warned = False  # of the present outage
 
+    def __repr__(self) -> str:
+        what = "prefix" if self._request.range_end else "key"
+        return f"<watch of {what} {self._request.key.decode(errors='replace')!r} from revision {self.next_revision}>"
+
     @property
     def next_revision(self) -> int:
         """The revision from which the watch would resume; 0 before it was created."""
@@ -74,8 +78,8 @@ class Watcher:
 
     @property
     def is_connected(self) -> bool:
-        """False from the loss of its stream until it has resumed, and after its end."""
-        return not (self._ended or self._pause_s)
+        """False until it was created, from the loss of its stream until it has resumed, and after its end."""
+        return self._created and not (self._ended or self._pause_s)
 
     def cancel(self) -> None:
         """End the watch, and the iteration with it."""

@@ -82,6 +82,7 @@ class Channel:
         find_certificates: called once, when a server accepts a connection: a server that was just starting may have
             made its certificates only now. Gets the endpoints. Returns them with the certificates, or None.
         setting_names: what errors call ``tls``; by default the arguments of :class:`~twistedkv.client.client.Client`.
+        advice: added to the error if no server can be reached.
     """
 
     def __init__(
@@ -101,6 +102,7 @@ class Channel:
         find_certificates: FindCertificates | None = None,
         setting_names: SettingNames | None = None,
         context: SecuringContext | None = None,
+        advice: str = "",
     ) -> None:
         if not endpoints:
             raise ValueError("at least one endpoint is needed")
@@ -113,6 +115,7 @@ class Channel:
         self.context = context or ClientContext(tls or TLSConfig(), reactor, verify=verify)
         self.http_context = self._new_http_context(tls or TLSConfig(), verify)
         self.setting_names = setting_names
+        self._advice = advice
         self._verify = verify
         self._find_certificates = find_certificates
         self.write_batch = WriteBatch(reactor)
@@ -263,7 +266,7 @@ class Channel:
             recovering = not all(isinstance(error, ConnectError) for error in errors)
             limit_s = until_s if recovering else connect_until_s
             if hopeless or self.reactor.seconds() + pause_s >= limit_s:
-                raise _summary(errors)
+                raise _summary(errors, self._advice)
             errors.clear()
             await deferLater(self.reactor, pause_s)
             pause_s = min(2 * pause_s, _LONGEST_PAUSE_S)
@@ -395,10 +398,14 @@ def _closed_error() -> KVError:
     return RPCError(Code.CANCELLED, "the connection to the cluster was closed")
 
 
-def _summary(errors: Sequence[KVError]) -> KVError:
+def _summary(errors: Sequence[KVError], advice: str) -> KVError:
     """One error for all endpoints: their own text if they agree."""
     unreachable = [error for error in errors if isinstance(error, ConnectError)]
     if len(unreachable) == len(errors):
-        return ConnectError.joined(unreachable)
+        joined = ConnectError.joined(unreachable)
+        if advice and not joined.permanent:
+            joined.text = f"{joined.text}; {advice}"  # type: ignore[misc]
+            joined.args = (joined.text,)
+        return joined
     texts = list(dict.fromkeys(error.text for error in errors))
     return errors[-1] if len(texts) == 1 else RPCError(Code.UNAVAILABLE, "; ".join(texts))

@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 
 from tests.support.memorycommands import MemoryCommandCase
 from twistedkv.cli.failures import CommandError
-from twistedkv.cli.keyspace import diff
+from twistedkv.cli.keyspace import diff, transfer
 from twistedkv.cli.kv import keys
 
 _NOON = int(datetime(2024, 12, 17, 12, tzinfo=UTC).timestamp())
@@ -17,7 +17,7 @@ _NOON = int(datetime(2024, 12, 17, 12, tzinfo=UTC).timestamp())
 class PastDataTests(MemoryCommandCase):
     """Revisions 2 to 5 are reached at 12:00:02, 12:00:03, …"""
 
-    commands = (diff, keys)
+    commands = (diff, keys, transfer)
 
     def setUp(self) -> None:
         super().setUp()
@@ -45,6 +45,27 @@ class PastDataTests(MemoryCommandCase):
         self.assertEqual(
             self.tkv("get", "--prefix", "/a/", "--keys-only", "--stream", "--at=1s"), "/a/changed\n\n/a/new\n\n"
         )
+
+    def test_export_at_a_time(self) -> None:
+        """export --at writes the keys of that time, and excludes --rev."""
+        self.know_times(self.times)
+        self.assertEqual(self.tkv("export", "--at=2024-12-17 12:00:03"), self.tkv("export", "--rev=3"))
+        self.assertEqual(self.refusal("export", "--rev=2", "--at=1h")[2], 128)
+
+    def test_put_with_ttl(self) -> None:
+        """put --ttl takes seconds or a duration, and writes nothing if it is invalid or there is another lease."""
+        for options in (
+            ["--ttl=0"],
+            ["--ttl=1.5s"],
+            ["--ttl=x"],
+            ["--ttl=5", "--lease=1"],
+            ["--ttl=5", "--ignore-lease"],
+        ):
+            self.assertEqual(self.refusal("put", "t", "1", *options)[2], 128)
+        self.assertEqual(self.tkv("get", "t"), "")
+        for ttl in "90", "1m30s":
+            self.tkv("put", "t", "1", f"--ttl={ttl}")
+            self.assertRegex(self.tkv("get", "t", "-w", "fields"), r'"Lease" : [1-9]')
 
     def test_get_refuses(self) -> None:
         """get refuses --at together with --rev, and times that are invalid."""

@@ -1,0 +1,116 @@
+"""Mirrors whose values are text or JSON, and whose keys are strings without the prefix."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, ItemsView, Iterator, Mapping, ValuesView
+from typing import Generic, Protocol, Self, TypeVar
+
+from twisted.logger import Logger
+
+from twistedkv.client.awaitable import returns_deferred
+from twistedkv.client.concurrency.mirror import Mirror
+from twistedkv.client.kv.changes import Change
+from twistedkv.client.kv.values import as_text, decoded
+from twistedkv.pb.keys import as_bytes
+
+
+class _Raw(Protocol):
+    @property
+    def revision(self) -> int: ...
+    @property
+    def is_current(self) -> bool: ...
+    def __getitem__(self, key: bytes) -> bytes: ...
+    def items(self) -> ItemsView[str | bytes, bytes]: ...
+
+
+V = TypeVar("V")
+Raw = TypeVar("Raw", bound=_Raw)
+
+_log = Logger()
+
+
+class Decoding(Mapping[str, V], Generic[Raw, V]):
+    """Decodes a value whenever it is read, so that the reader may change what it gets.
+
+    A malformed value counts as missing, and is logged once: a typing error must not break each request of a program.
+    """
+
+    def __init__(
+        self,
+        mirror: Callable[[bytes, Callable[[Change], object] | None], Raw],
+        prefix: str | bytes,
+        decode: Callable[[bytes], V],
+        on_change: Callable[[str, V | None], object] | None,
+    ) -> None:
+        self._prefix = as_bytes(prefix)
+        self._decode = decode
+        self._logged: dict[bytes, bytes] = {}
+
+        def report(change: Change) -> object:
+            found = {} if change.value is None else self._entry(change.key, change.value)
+            name = as_text(change.key.removeprefix(self._prefix))
+            return on_change and on_change(name, found.get(name))
+
+        self._raw = mirror(self._prefix, None if on_change is None else report)
+
+    def __getitem__(self, name: str) -> V:
+        key = self._prefix + as_bytes(name)
+        try:
+            return self._entry(key, self._raw[key])[as_text(name)]
+        except KeyError:
+            raise KeyError(name) from None
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self.copy())
+
+    def __len__(self) -> int:
+        return len(self.copy())
+
+    def __repr__(self) -> str:
+        return f"<decoded {repr(self._raw)[1:]}"
+
+    def copy(self) -> dict[str, V]:
+        """The keys and values at this moment."""
+        return {name: value for key, raw in self._raw.items() for name, value in self._entry(key, raw).items()}
+
+    def items(self) -> ItemsView[str, V]:
+        """The keys and values at this moment."""
+        return self.copy().items()
+
+    def values(self) -> ValuesView[V]:
+        """The values at this moment."""
+        return self.copy().values()
+
+    @property
+    def revision(self) -> int:
+        """The revision of the last change that it includes."""
+        return self._raw.revision
+
+    @property
+    def is_current(self) -> bool:
+        """Whether it follows the cluster. If not, it has the last known values."""
+        return self._raw.is_current
+
+    def _entry(self, key: str | bytes, value: bytes) -> dict[str, V]:
+        """One name with its value, or none if either is malformed."""
+        key = as_bytes(key)
+        try:
+            return {key.removeprefix(self._prefix).decode(): decoded(key, value, self._decode)}
+        except ValueError as error:
+            if self._logged.get(key) != value:
+                self._logged[key] = value
+                _log.warn("a mirror leaves out a key: {error}", error=error)
+            return {}
+
+
+class DecodedMirror(Decoding[Mirror, V]):
+    """A :class:`Mirror` of text or JSON, whose keys are strings without the prefix."""
+
+    @returns_deferred
+    async def __aenter__(self) -> Self:
+        await self._raw.__aenter__()
+        return self
+
+    @returns_deferred
+    async def __aexit__(self, *exception: object) -> None:
+        await self._raw.__aexit__()

@@ -1,0 +1,1 @@
+"""Finds the servers and credentials, for ``tkv`` and for ``Client()``. Imports neither Twisted nor click."""

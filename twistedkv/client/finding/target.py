@@ -1,0 +1,181 @@
+"""Determines the servers and credentials: from options and variables, a saved profile, or a member on this machine."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Sequence
+from dataclasses import asdict, dataclass, field, fields
+from typing import Final, Self
+
+from twistedkv.client.finding.certificates import certificates_for
+from twistedkv.client.finding.profiles import Profile, SetupError, load_profiles, run_password_command
+from twistedkv.client.methods import API_VERSION
+from twistedkv.client.transport.endpoints import LOOPBACK_HOSTS, Endpoint
+from twistedkv.protocols.grpc.client import Metadata
+from twistedkv.protocols.tls.contexts import TLSConfig
+
+PREFIXES: Final = ("TWISTEDKVCTL_", "ETCDCTL_")
+DEFAULT_ENDPOINT: Final = "127.0.0.1:2379"
+# Options that replace the current profile as a whole
+_SERVER_OPTIONS: Final = frozenset({"cacert", "cert", "key", "endpoints", "discovery_srv"})
+_YES: Final = ("1", "true", "t", "yes", "y", "on")
+_NO: Final = ("0", "false", "f", "no", "n", "off")
+
+
+@dataclass(slots=True)
+class Choices:
+    """What the user has said about the connection, under the names of the options of ``tkv``."""
+
+    endpoints: tuple[str, ...] = ()  # empty: the default
+    cacert: str = ""
+    cert: str = ""
+    key: str = ""
+    insecure_transport: bool = True
+    insecure_skip_tls_verify: bool = False
+    discovery_srv: str = ""
+    user: str = ""
+    password: str | None = None
+    auth_jwt_token: str = ""
+    profile: str = ""
+    is_complete: bool = False  # the profile and local certificates have been applied
+    given: set[str] = field(default_factory=set)  # names of the options that the user has set
+
+
+def from_environment(**options: str) -> Choices:
+    """The choices in the variables of ``tkv``, which options override unless they are empty."""
+    chosen = Choices()
+    for name in {each.name for each in fields(Choices)} - {"is_complete", "given"}:
+        variables = (os.environ.get(prefix + name.upper()) for prefix in PREFIXES)
+        if not (text := options.get(name) or next(filter(None, variables), "")):
+            continue
+        value: object = text
+        if name == "endpoints":
+            value = tuple(filter(None, map(str.strip, text.split(","))))
+        elif isinstance(getattr(chosen, name), bool):
+            if (word := text.strip().lower()) not in _YES + _NO:
+                raise SetupError(f"the variable for {name.upper()} must be true or false, not {text!r}")
+            value = word in _YES
+        setattr(chosen, name, value)
+        chosen.given.add(name)
+    return chosen
+
+
+@dataclass(frozen=True, slots=True)
+class Target:
+    """The servers and credentials of a connection."""
+
+    endpoints: tuple[Endpoint, ...]
+    tls: TLSConfig
+    verify: bool  # check the servers' certificates
+    user: str
+    password: str
+    token: str  # given by the user instead of a password
+
+    @property
+    def metadata(self) -> Metadata:
+        """Sent with every call, unless the user has a password."""
+        return (API_VERSION, ("token", self.token)) if self.token else (API_VERSION,)
+
+    @classmethod
+    def find(cls, chosen: Choices, ask_password: Callable[[], str]) -> Self:
+        """The target that the choices specify, or else the profile, or else the member on this machine."""
+        if "endpoints" in chosen.given and not (chosen.endpoints or chosen.discovery_srv):
+            # A variable in the user's script is not set. Do not fall back to the member on this machine.
+            raise SetupError("--endpoints is empty: no available endpoints", "endpoints")
+        fill_in(chosen)
+        secure = bool(chosen.cert or chosen.key or chosen.cacert or not chosen.insecure_transport)
+        try:
+            endpoints = [Endpoint.parse(text, secure) for text in chosen.endpoints or (DEFAULT_ENDPOINT,)]
+        except ValueError as error:
+            raise SetupError(str(error)) from None
+        user, colon, password = chosen.user.partition(":")
+        if chosen.password is not None:
+            password = chosen.password
+        elif user and not colon:
+            password = chosen.password = ask_password()
+        if any(each.secure for each in endpoints):
+            _check_certificate_options(chosen)
+        tls = TLSConfig(chosen.cert, chosen.key, chosen.cacert)
+        verify = not chosen.insecure_skip_tls_verify
+        return cls(tuple(endpoints), tls, verify, user, password, chosen.auth_jwt_token)
+
+
+def _check_certificate_options(chosen: Choices) -> None:
+    """Reject certificate options that cannot work for any server."""
+    if bool(chosen.cert) != bool(chosen.key):
+        text = f"KeyFile and CertFile must both be present[key: {chosen.key}, cert: {chosen.cert}]"
+        raise SetupError(text)
+    for name in filter(None, (chosen.cacert, chosen.cert, chosen.key)):
+        try:
+            os.close(os.open(name, os.O_RDONLY))
+        except OSError as error:
+            raise SetupError(f"open {name}: {str(error.strerror).lower()}") from None
+
+
+def fill_in(settings: Choices) -> None:
+    """Complete the connection settings that the user has left open.
+
+    Options override the profile that --profile names, or else the one selected by ``login`` or ``profile use``. The
+    selected profile is ignored if options specify a server or certificates. For a member on this machine, use its
+    certificates.
+    """
+    if settings.is_complete:
+        return
+    settings.is_complete = True
+    if settings.profile:
+        _apply(load_profiles().get(settings.profile), settings)
+    elif settings.given.isdisjoint(_SERVER_OPTIONS):
+        profiles = load_profiles()
+        _apply(profiles.get(profiles.current), settings)
+    if lacks_certificates(settings):
+        use_own_certificates(settings)
+
+
+def overriding_variables() -> list[str]:
+    """The environment variables that are set and specify a server or certificates."""
+    names = (prefix + option.upper() for option in sorted(_SERVER_OPTIONS) for prefix in PREFIXES)
+    return [name for name in names if os.environ.get(name)]
+
+
+def lacks_certificates(settings: Choices) -> bool:
+    """Whether the certificates of a member on this machine may be used."""
+    return not (settings.cacert or settings.cert or settings.key or settings.discovery_srv)
+
+
+def _apply(profile: Profile, settings: Choices) -> None:
+    given = settings.given
+    for name, value in asdict(profile).items():
+        if value and name not in given and name not in ("password", "password_command"):
+            setattr(settings, name, value)
+    if "user" not in given and "password" not in given and profile.user:
+        settings.password = profile.password or run_password_command(profile.password_command)
+
+
+def use_own_certificates(settings: Choices) -> None:
+    """Use the certificates of a member on this machine, if all endpoints are local and none is an ``http://`` URL."""
+    texts = settings.endpoints or (DEFAULT_ENDPOINT,)
+    try:
+        endpoints = [Endpoint.parse(text, secure=True) for text in texts]
+    except ValueError:
+        return  # reported when the endpoint is used
+    if all(each.host in LOOPBACK_HOSTS and each.secure for each in endpoints):
+        found = next(filter(None, (certificates_for(each.port) for each in endpoints)), None)  # some may be down
+        if found is not None:
+            settings.endpoints = texts
+            settings.cacert, settings.cert, settings.key = found
+
+
+def own_certificates_now(
+    settings: Choices, endpoints: Sequence[Endpoint]
+) -> tuple[Sequence[Endpoint], TLSConfig] | None:
+    """The certificates of a member on this machine that was still starting when the command began, if any.
+
+    Args:
+        endpoints: returned with TLS, unless they have another scheme.
+    """
+    if lacks_certificates(settings):
+        use_own_certificates(settings)
+    if lacks_certificates(settings):
+        return None
+    secured = [Endpoint.parse(each.text, secure=True) for each in endpoints]
+    return secured, TLSConfig(settings.cert, settings.key, settings.cacert)

@@ -1,0 +1,87 @@
+"""Values as text and JSON, values that expire, and values that are computed from the ones before."""
+
+from __future__ import annotations
+
+import json
+import random
+from collections.abc import Callable
+from typing import Final, TypeVar
+
+from twisted.internet.task import deferLater
+
+from twistedkv.client.transport.channel import Channel
+from twistedkv.errors import Code, KVError
+from twistedkv.pb.keys import as_bytes
+from twistedkv.pb.kv_pb2 import KeyValue
+from twistedkv.pb.methods import LEASE_GRANT, PUT, TXN
+from twistedkv.pb.rpc_pb2 import Compare, LeaseGrantRequest, PutRequest, PutResponse, RequestOp, TxnRequest
+
+T = TypeVar("T")
+
+_ATTEMPTS: Final = 100
+_FIRST_PAUSE_S: Final = 0.004  # after a conflict; doubled each time
+_LONGEST_PAUSE_S: Final = 0.5
+
+
+class ContentionError(KVError):
+    """An update has written nothing, because the key was changed during each of its attempts."""
+
+    code = Code.ABORTED
+    text = "the key was changed by others during each attempt to update it"
+
+
+def to_json(value: object) -> bytes:
+    """JSON that other languages can read, so without NaN."""
+    return json.dumps(value, ensure_ascii=False, allow_nan=False).encode()
+
+
+def decoded(key: str | bytes, value: bytes, decode: Callable[[bytes], T]) -> T:
+    """Decode a value. The ValueError for a malformed one names its key."""
+    try:
+        return decode(value)
+    except ValueError as error:
+        raise ValueError(f"cannot decode the value of {as_text(key)!r}: {error}") from None
+
+
+def as_text(key: str | bytes) -> str:
+    """A key for messages."""
+    return as_bytes(key).decode(errors="replace")
+
+
+def on_json(key: str | bytes, function: Callable[[T], T], default: T) -> Callable[[bytes | None], bytes]:
+    """Make a function for JSON work on stored values. Each call gets its own copy of the default, and may change it."""
+    missing = to_json(default)
+    return lambda value: to_json(function(decoded(key, missing if value is None else value, json.loads)))
+
+
+async def put_expiring(channel: Channel, request: PutRequest, ttl_s: int) -> PutResponse:
+    """Put a key with a lease of its own, which nobody renews."""
+    if request.lease:
+        raise ValueError("specify either lease or ttl_s, not both")
+    request.lease = (await channel.unary(LEASE_GRANT, LeaseGrantRequest(TTL=checked_ttl(ttl_s)))).ID
+    return await channel.unary(PUT, request)
+
+
+def checked_ttl(ttl_s: int) -> int:
+    """Refuse what a server would silently turn into its shortest TTL."""
+    if not isinstance(ttl_s, int) or ttl_s < 1:
+        raise ValueError(f"ttl_s must be a whole number of seconds, at least 1, not {ttl_s!r}")
+    return ttl_s
+
+
+async def replace_value(channel: Channel, key: bytes, found: KeyValue | None, value: bytes, attempt: int) -> bool:
+    """Write a value if the key is still as it was found. If not, wait for a moment, and return False.
+
+    A transaction whose answer is lost is not repeated: if the key has changed then, nobody can tell who has changed it.
+    """
+    if found is not None and found.value == value:
+        return True
+    unchanged = Compare(key=key, target=Compare.MOD, mod_revision=0 if found is None else found.mod_revision)
+    put = PutRequest(key=key, value=value, ignore_lease=found is not None)
+    if (await channel.unary(TXN, TxnRequest(compare=[unchanged], success=[RequestOp(request_put=put)]))).succeeded:
+        return True
+    if attempt >= _ATTEMPTS:
+        raise ContentionError
+    # By chance, so that rivals do not meet again.
+    await deferLater(channel.reactor, random.uniform(0, min(_FIRST_PAUSE_S * 2**attempt, _LONGEST_PAUSE_S)))
+    return False
