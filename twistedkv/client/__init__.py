@@ -28,7 +28,7 @@ if _typing.TYPE_CHECKING:  # "as" tells type checkers that a name is public
     from twistedkv.client.concurrency.lock import LockLostError as LockLostError
     from twistedkv.client.concurrency.mirror import Mirror as Mirror
     from twistedkv.client.concurrency.registration import Registration as Registration
-    from twistedkv.client.finding.profiles import SetupError as SetupError
+    from twistedkv.client.finding.choices import SetupError as SetupError
     from twistedkv.client.kv.changes import Change as Change
     from twistedkv.client.kv.changes import Changes as Changes
     from twistedkv.client.kv.instances import Instance as Instance
@@ -72,7 +72,7 @@ _MODULES = {
     "client.concurrency.lock": ["Lock", "LockLostError"],
     "client.concurrency.mirror": ["Mirror"],
     "client.concurrency.registration": ["Registration"],
-    "client.finding.profiles": ["SetupError"],
+    "client.finding.choices": ["SetupError"],
     "client.kv.changes": ["Change", "Changes"],
     "client.kv.instances": ["Instance", "instances_in"],
     "client.kv.rangereader": ["RangeReader"],

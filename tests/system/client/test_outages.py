@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Mapping
+from pathlib import Path
 from typing import Any
 
 from tests.support.clients.library import client_of
 from tests.support.servers.case import ServerCase
+from tests.support.servers.cluster import ClusterOfProcesses, until
 from tests.support.servers.processes import HANG_S, ServerProcess, TwistedkvProcess
+from twistedkv.client import BlockingClient
 
 TTL_S = 2
 
@@ -25,6 +28,19 @@ class OutageTests(ServerCase):
         (server,) = self.start(TwistedkvProcess)
         asyncio.run(asyncio.wait_for(self._outages(server), 2 * HANG_S))
         self.assertEqual((self.leaders, self.max_leaders), (set(), 1))
+
+    def test_mirror_without_leader(self) -> None:
+        """A mirror is not current while its server has no leader, although their connection is intact."""
+        cluster = ClusterOfProcesses(Path(self.mktemp()).absolute(), [TwistedkvProcess] * 2, secure=False)
+        self.addCleanup(cluster.kill_all)
+        cluster.start()
+        ours, other = cluster.members
+        with BlockingClient(ours.endpoint) as kv, kv.mirror("config/") as config:
+            self.assertTrue(config.is_current)
+            other.pause()
+            until("the mirror is not current", lambda: not config.is_current)
+            other.resume()
+            until("the mirror is current", lambda: config.is_current)
 
     async def _outages(self, server: ServerProcess) -> None:
         self.changed = asyncio.Event()

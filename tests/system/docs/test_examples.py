@@ -14,7 +14,6 @@ from contextlib import redirect_stdout
 from inspect import isawaitable
 from pathlib import Path
 from typing import Any, Final
-from unittest.mock import patch
 from urllib.request import Request, urlopen
 
 from twisted.trial.unittest import SynchronousTestCase
@@ -66,7 +65,7 @@ class ExampleTests(SynchronousTestCase):
     def test_client(self) -> None:
         """Complete programs run separately, and the other examples one after another with one client."""
         with testing.server() as member:  # a new one, because the page looks back to before the first write
-            self.enterContext(patch.dict(os.environ, variables_for(member)))
+            self.patch(os, "environ", {**os.environ, **variables_for(member)})
             examples = [localized(each, member) for each in python_examples("client.md")]
             programs = [each for each in examples if _PROGRAM.search(each)]
             self.assertGreater(len(programs), 0)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import os
 from pathlib import Path
-from unittest.mock import patch
 
 import click
 
@@ -13,7 +12,8 @@ from tests.support.memorycluster import MemoryClusterCase
 from twistedkv.cli.connections.target import Target
 from twistedkv.cli.options import GLOBAL_OPTIONS, Settings
 from twistedkv.client import Client, ConnectError, SetupError
-from twistedkv.client.finding import target
+from twistedkv.client.finding import choices, target
+from twistedkv.client.transport import channel
 from twistedkv.protocols.tls.contexts import TLSConfig
 
 
@@ -22,10 +22,11 @@ class FindingTests(MemoryClusterCase):
         super().setUp()
         self.file = Path(self.mktemp()).absolute() / "twistedkv" / "profiles.json"
         self.file.parent.mkdir(parents=True)
-        environment = patch.dict(os.environ, {"XDG_CONFIG_HOME": str(self.file.parent.parent)}, clear=True)
-        environment.start()
-        self.addCleanup(environment.stop)
+        self.set_variables({})
         self.patch(target, "certificates_for", lambda port: None)
+
+    def set_variables(self, variables: dict[str, str]) -> None:
+        self.patch(os, "environ", {"XDG_CONFIG_HOME": str(self.file.parent.parent), **variables})
 
     def save(self, **profiles: dict[str, object]) -> None:
         self.file.touch(0o600)
@@ -47,13 +48,13 @@ class FindingTests(MemoryClusterCase):
             {"ETCDCTL_ENDPOINTS": "c:1", "TWISTEDKVCTL_ENDPOINTS": "d:1, e:1,"},
             {"ETCDCTL_USER": "bob:q", "ETCDCTL_INSECURE_TRANSPORT": "False", "ETCDCTL_INSECURE_SKIP_TLS_VERIFY": "1"},
         ):
-            with patch.dict(os.environ, variables):
-                chosen = click.Command("tkv", params=list(GLOBAL_OPTIONS)).make_context("tkv", []).find_object(Settings)
-                assert chosen is not None
-                ours = Target.find(target.from_environment(), str)
-                self.assertEqual(ours, Target.of(chosen))
-                self.assertEqual(self.client().channel.endpoints, ours.endpoints)
-                found.add(ours)
+            self.set_variables(variables)
+            chosen = click.Command("tkv", params=list(GLOBAL_OPTIONS)).make_context("tkv", []).find_object(Settings)
+            assert chosen is not None
+            ours = Target.find(choices.from_environment(), str)
+            self.assertEqual(ours, Target.of(chosen))
+            self.assertEqual(self.client().channel.endpoints, ours.endpoints)
+            found.add(ours)
         self.assertEqual(len(found), 5)
 
     def test_renews_the_certificate_of_a_profile(self) -> None:
@@ -62,18 +63,21 @@ class FindingTests(MemoryClusterCase):
         for file in files.values():
             Path(file).touch()
         self.save(a={"endpoints": ["https://a:1"], **files})
-        with patch("twistedkv.client.transport.channel.Renewal") as renewal:
-            with patch("twistedkv.client.transport.channel.ClientContext"):
-                Client(reactor=self.cluster.reactor)
-        self.assertEqual(renewal.call_args.args[1], TLSConfig(*files.values()))
+        renewed: list[TLSConfig] = []
+        self.patch(channel, "Renewal", lambda _, files, reactor: renewed.append(files))
+        self.patch(channel, "ClientContext", lambda *_, verify: None)  # the files are empty
+        Client(reactor=self.cluster.reactor)
+        self.assertEqual(
+            renewed, [TLSConfig(cert_file=files["cert"], key_file=files["key"], trusted_ca_file=files["cacert"])]
+        )
 
     def test_unusable_variables(self) -> None:
         """They are refused at once instead of leading to another server, unless the client has URLs."""
         bad = {"PROFILE": "x", "ENDPOINTS": ",", "USER": "ada", "DISCOVERY_SRV": "x", "INSECURE_TRANSPORT": "maybe"}
         for name, value in bad.items():
-            with patch.dict(os.environ, {f"ETCDCTL_{name}": value}):
-                self.assertRaises(SetupError, self.client)
-                Client("127.0.0.1:1", reactor=self.cluster.reactor)
+            self.set_variables({f"ETCDCTL_{name}": value})
+            self.assertRaises(SetupError, self.client)
+            Client("127.0.0.1:1", reactor=self.cluster.reactor)
 
     def test_nothing_found(self) -> None:
         """The error says how to specify a server."""

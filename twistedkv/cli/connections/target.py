@@ -16,7 +16,8 @@ from twistedkv.cli.failures import BAD_FORMAT, CommandError, Status
 from twistedkv.cli.options import FORMATS, Settings, print_settings
 from twistedkv.client.finding import profiles as stored
 from twistedkv.client.finding import target as finding
-from twistedkv.client.finding.profiles import Profiles, SetupError, profiles_file
+from twistedkv.client.finding.choices import SetupError
+from twistedkv.client.finding.profiles import Profiles, profiles_file
 
 DEFAULT_ENDPOINT: Final = finding.DEFAULT_ENDPOINT
 _STATUSES: Final = {

@@ -115,7 +115,8 @@ def parse_request(line: str) -> pb.RequestOp:
     if name not in _REQUESTS:
         raise _invalid_input(f"invalid txn request: {line}")
     command, field, build = _REQUESTS[name]
-    parser = Command(name, params=command.params, callback=build)
+    params = [each for each in command.params if each.name != "ttl"]  # a transaction cannot grant a lease
+    parser = Command(name, params=params, callback=build)
     try:
         with parser.make_context(name, arguments, parent=click.get_current_context()) as context:
             return pb.RequestOp(**{field: parser.invoke(context)})

@@ -7,21 +7,11 @@ import os
 import stat
 from dataclasses import dataclass, field, fields
 from pathlib import Path
-from typing import Final, Literal
+from typing import Final
+
+from twistedkv.client.finding.choices import SetupError
 
 LOCAL: Final = "local"  # not saved: the member on this machine
-
-
-class SetupError(ValueError):
-    """The variables, options or profile do not lead to a server.
-
-    Attributes:
-        about: what is wrong.
-    """
-
-    def __init__(self, message: str, about: Literal["setting", "endpoints", "file", "command"] = "setting") -> None:
-        super().__init__(message)
-        self.about = about
 
 
 @dataclass(frozen=True, slots=True)

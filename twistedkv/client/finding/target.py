@@ -4,60 +4,20 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Sequence
-from dataclasses import asdict, dataclass, field, fields
+from dataclasses import asdict, dataclass
 from typing import Final, Self
 
 from twistedkv.client.finding.certificates import certificates_for
-from twistedkv.client.finding.profiles import Profile, SetupError, load_profiles, run_password_command
+from twistedkv.client.finding.choices import PREFIXES, Choices, SetupError
+from twistedkv.client.finding.profiles import Profile, load_profiles, run_password_command
 from twistedkv.client.methods import API_VERSION
 from twistedkv.client.transport.endpoints import LOOPBACK_HOSTS, Endpoint
 from twistedkv.protocols.grpc.client import Metadata
 from twistedkv.protocols.tls.contexts import TLSConfig
 
-PREFIXES: Final = ("TWISTEDKVCTL_", "ETCDCTL_")
 DEFAULT_ENDPOINT: Final = "127.0.0.1:2379"
 # Options that replace the current profile as a whole
 _SERVER_OPTIONS: Final = frozenset({"cacert", "cert", "key", "endpoints", "discovery_srv"})
-_YES: Final = ("1", "true", "t", "yes", "y", "on")
-_NO: Final = ("0", "false", "f", "no", "n", "off")
-
-
-@dataclass(slots=True)
-class Choices:
-    """What the user has said about the connection, under the names of the options of ``tkv``."""
-
-    endpoints: tuple[str, ...] = ()  # empty: the default
-    cacert: str = ""
-    cert: str = ""
-    key: str = ""
-    insecure_transport: bool = True
-    insecure_skip_tls_verify: bool = False
-    discovery_srv: str = ""
-    user: str = ""
-    password: str | None = None
-    auth_jwt_token: str = ""
-    profile: str = ""
-    is_complete: bool = False  # the profile and local certificates have been applied
-    given: set[str] = field(default_factory=set)  # names of the options that the user has set
-
-
-def from_environment(**options: str) -> Choices:
-    """The choices in the variables of ``tkv``, which options override unless they are empty."""
-    chosen = Choices()
-    for name in {each.name for each in fields(Choices)} - {"is_complete", "given"}:
-        variables = (os.environ.get(prefix + name.upper()) for prefix in PREFIXES)
-        if not (text := options.get(name) or next(filter(None, variables), "")):
-            continue
-        value: object = text
-        if name == "endpoints":
-            value = tuple(filter(None, map(str.strip, text.split(","))))
-        elif isinstance(getattr(chosen, name), bool):
-            if (word := text.strip().lower()) not in _YES + _NO:
-                raise SetupError(f"the variable for {name.upper()} must be true or false, not {text!r}")
-            value = word in _YES
-        setattr(chosen, name, value)
-        chosen.given.add(name)
-    return chosen
 
 
 @dataclass(frozen=True, slots=True)

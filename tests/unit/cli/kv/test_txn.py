@@ -58,6 +58,7 @@ class RequestTests(SynchronousTestCase):
             ("watch key", Status.INVALID_INPUT),
             ("get", Status.INVALID_INPUT),
             ("get key --nonsense", Status.INVALID_INPUT),
+            ("put key value --ttl=5", Status.INVALID_INPUT),
             ("get key --order sideways", Status.BAD_FEATURE),
             ("del a b c", Status.BAD_ARGUMENTS),
         ):

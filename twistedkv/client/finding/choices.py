@@ -1,0 +1,61 @@
+"""What the user has said about the connection. ``tkv --help`` imports this module, so it imports next to nothing."""
+
+from __future__ import annotations
+
+import os
+from dataclasses import dataclass, field, fields
+from typing import Final, Literal
+
+PREFIXES: Final = ("TWISTEDKVCTL_", "ETCDCTL_")
+_YES: Final = ("1", "true", "t", "yes", "y", "on")
+_NO: Final = ("0", "false", "f", "no", "n", "off")
+
+
+class SetupError(ValueError):
+    """The variables, options or profile do not lead to a server.
+
+    Attributes:
+        about: what is wrong.
+    """
+
+    def __init__(self, message: str, about: Literal["setting", "endpoints", "file", "command"] = "setting") -> None:
+        super().__init__(message)
+        self.about = about
+
+
+@dataclass(slots=True)
+class Choices:
+    """What the user has said about the connection, under the names of the options of ``tkv``."""
+
+    endpoints: tuple[str, ...] = ()  # empty: the default
+    cacert: str = ""
+    cert: str = ""
+    key: str = ""
+    insecure_transport: bool = True
+    insecure_skip_tls_verify: bool = False
+    discovery_srv: str = ""
+    user: str = ""
+    password: str | None = None
+    auth_jwt_token: str = ""
+    profile: str = ""
+    is_complete: bool = False  # the profile and local certificates have been applied
+    given: set[str] = field(default_factory=set)  # names of the options that the user has set
+
+
+def from_environment(**options: str) -> Choices:
+    """The choices in the variables of ``tkv``, which options override unless they are empty."""
+    chosen = Choices()
+    for name in {each.name for each in fields(Choices)} - {"is_complete", "given"}:
+        variables = (os.environ.get(prefix + name.upper()) for prefix in PREFIXES)
+        if not (text := options.get(name) or next(filter(None, variables), "")):
+            continue
+        value: object = text
+        if name == "endpoints":
+            value = tuple(filter(None, map(str.strip, text.split(","))))
+        elif isinstance(getattr(chosen, name), bool):
+            if (word := text.strip().lower()) not in _YES + _NO:
+                raise SetupError(f"the variable for {name.upper()} must be true or false, not {text!r}")
+            value = word in _YES
+        setattr(chosen, name, value)
+        chosen.given.add(name)
+    return chosen
