@@ -10,7 +10,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
-from twisted.internet.defer import CancelledError, Deferred, DeferredQueue, TimeoutError, succeed
+from twisted.internet.defer import CancelledError, Deferred, DeferredQueue, succeed
 from twisted.internet.error import ProcessExitedAlready, ProcessTerminated
 from twisted.internet.protocol import ProcessProtocol
 from twisted.internet.task import deferLater
@@ -22,7 +22,8 @@ from twistedkv.reactor import Reactor
 
 KILL_AFTER_S: Final = 5
 STOP_SIGNALS: Final = (signal.SIGTERM, signal.SIGINT, signal.SIGQUIT)
-_PASSED_ON: Final = (*STOP_SIGNALS, signal.SIGHUP, signal.SIGUSR1, signal.SIGUSR2)
+_PASSED_ON: Final = (*STOP_SIGNALS, signal.SIGHUP, signal.SIGUSR1, signal.SIGUSR2, signal.SIGWINCH)
+_FROM_TERMINAL: Final = (signal.SIGINT, signal.SIGQUIT, signal.SIGWINCH)  # which sends them to the program, too
 _POLL_S: Final = 0.05
 
 
@@ -70,6 +71,8 @@ class Program(ProcessProtocol):
         self._reactor = reactor
         self._waiting: list[Deferred[int]] = []
         path, variables = find_program(arguments[0]), {**os.environ, **environment}
+        if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN:  # by nohup, which Twisted would undo
+            path, arguments = "/bin/sh", ["sh", "-c", 'trap "" HUP; exec "$@"', "sh", path, *arguments[1:]]
         self._process = reactor.spawnProcess(self, path, arguments, variables, childFDs={0: 0, 1: 1, 2: 2})
 
     def when_ended(self) -> Deferred[int]:
@@ -94,9 +97,7 @@ class Program(ProcessProtocol):
         reactor, family = self._reactor, _family(self._process, set())
         if timeout_s:
             self.signal(signal.SIGTERM)
-            await (
-                self.when_ended().addTimeout(timeout_s, reactor).addErrback(lambda failure: failure.trap(TimeoutError))
-            )
+            await first_of(self.when_ended(), deferLater(reactor, timeout_s))
             family = _family(self._process, family)
         kill_s = reactor.seconds() + KILL_AFTER_S
         _send(family, signal.SIGTERM)
@@ -138,21 +139,22 @@ class SignalInbox:
         for number, handler in self._before.items():
             signal.signal(number, handler)
 
-    def next(self) -> Deferred[int]:
-        """Fires with the next signal."""
-        return self._queue.get()
-
     async def pass_on(self, program: Program) -> None:
         """Send all signals to the program, until this is cancelled."""
         while True:
-            number = await self.next()
-            if not (number in (signal.SIGINT, signal.SIGQUIT) and _has_terminal()):  # which has sent it to both
-                program.signal(number)
+            _pass_on(await self._queue.get(), program)
 
     async def until_stop(self, program: Program | None) -> None:
-        """Wait for a signal that asks to stop. Others go to the program; without one, any signal counts."""
-        while (number := await self.next()) not in STOP_SIGNALS and program is not None:
-            program.signal(number)
+        """Wait for a signal that asks to stop. Others go to the program; without one, all count that end a process."""
+        while (number := await self._queue.get()) not in STOP_SIGNALS:
+            if program is not None:
+                _pass_on(number, program)
+            elif number != signal.SIGWINCH:
+                return
+
+    async def stop(self, program: Program, timeout_s: float) -> None:
+        """Stop the program, which gets the signals meanwhile. They would end its successor while that is starting."""
+        await first_of(Deferred.fromCoroutine(program.stop(timeout_s)), Deferred.fromCoroutine(self.pass_on(program)))
 
     def _arrived(self, number: int, _: object) -> None:
         self.received.add(number)
@@ -170,11 +172,15 @@ async def run_until(work: Deferred[Any], *events: Deferred[Any]) -> None:
         await work
 
 
+def _pass_on(number: int, program: Program) -> None:
+    if not (number in _FROM_TERMINAL and _has_terminal()):
+        program.signal(number)
+
+
 def _has_terminal() -> bool:
-    """Whether this process is in the foreground of a terminal."""
-    for descriptor in (0, 2):
-        with suppress(OSError):
-            return os.tcgetpgrp(descriptor) == os.getpgrp()
+    """Whether this process is in the foreground of a terminal, even if its streams are redirected."""
+    with suppress(OSError), open("/dev/tty", "rb", buffering=0) as terminal:
+        return os.tcgetpgrp(terminal.fileno()) == os.getpgrp()
     return False
 
 

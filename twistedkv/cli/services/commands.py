@@ -19,7 +19,7 @@ from twistedkv.cli.failures import CommandError, Status, as_command_error
 from twistedkv.cli.options import Duration
 from twistedkv.cli.programs import Program, SignalInbox, find_program, run_until
 from twistedkv.cli.services.catalog import Catalog
-from twistedkv.cli.services.following import log_to_terminal, program_argument, say, stop_timeout_option
+from twistedkv.cli.services.following import Wait, log_to_terminal, program_argument, say, stop_timeout_option
 from twistedkv.cli.services.web import CatalogSite, described
 from twistedkv.cli.session import connected
 from twistedkv.cli.terminal import show_table
@@ -46,8 +46,8 @@ def service() -> None:
 @click.option("--check-failures", type=int, default=2, show_default=True, help="Failures in a row that count.")
 @click.option("--check-cacert", metavar="FILE", help="CA of an https:// check, instead of the system's.")
 @click.option("--check-insecure", is_flag=True, help="Do not verify the certificate of an https:// check.")
-@click.option("--ttl", type=Duration(), default="10s", show_default=True, help="How long a killed instance stays.")
-@click.option("--drain", type=Duration(), default="2s", show_default=True, help="Time between leaving and SIGTERM.")
+@click.option("--ttl", type=Wait(), default="10s", show_default=True, help="How long a killed instance stays.")
+@click.option("--drain", type=Wait(), default="2s", show_default=True, help="Time between leaving and SIGTERM.")
 @stop_timeout_option
 @connected
 async def register(
@@ -82,8 +82,9 @@ async def register(
             await run_until(Deferred.fromCoroutine(_stay(registration)), stopping, *ended)
         finally:
             if running and running.status is None:
-                await first_of(deferLater(channel.reactor, drain), running.when_ended(), signals.next())
-                await running.stop(stop_timeout_s)
+                asked_again = Deferred.fromCoroutine(signals.until_stop(running))
+                await first_of(deferLater(channel.reactor, drain), running.when_ended(), asked_again)
+                await signals.stop(running, stop_timeout_s)
     raise click.exceptions.Exit(running.status or 0 if running else 0)
 
 

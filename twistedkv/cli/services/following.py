@@ -28,10 +28,20 @@ from twistedkv.pb.rpc_pb2 import WatchCreateRequest
 MAX_SETTLE_S: Final = 5.0  # keys that never come to rest are used after so long, or after four times --settle
 _PAUSES_S: Final = (1.0, 2.0, 4.0, 8.0, 15.0)  # before each further attempt
 
+
+class Wait(Duration):
+    """A duration that is not negative."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
+        if (seconds := super().convert(value, param, ctx)) < 0:
+            self.fail(f"{value!r} is negative", param, ctx)
+        return seconds
+
+
 settle_option = click.option(
     "--settle",
     "settle_s",
-    type=Duration(),
+    type=Wait(),
     default="250ms",
     show_default=True,
     help="Time without changes to wait for.",
@@ -39,7 +49,7 @@ settle_option = click.option(
 stop_timeout_option = click.option(
     "--stop-timeout",
     "stop_timeout_s",
-    type=Duration(),
+    type=Wait(),
     default="30s",
     show_default=True,
     help="How long the program may take to end before it is killed.",

@@ -20,11 +20,11 @@ from twisted.internet.threads import blockingCallFromThread
 
 from twistedkv.cli.command import Command
 from twistedkv.cli.failures import CommandError, Status, file_error
-from twistedkv.cli.options import Duration
 from twistedkv.cli.programs import Program, SignalInbox, find_program, run_until
 from twistedkv.cli.services.following import (
     Attempts,
     Reading,
+    Wait,
     is_outage,
     log_to_terminal,
     program_argument,
@@ -48,8 +48,8 @@ _TEMPLATE_CHECK_S: Final = 1.0  # how often the template's file is checked for c
 class Output:
     """The file, with the commands that check it and make a program read it.
 
-    From the replacement until the reload has succeeded, the old file has a second name. So the next start can tell that
-    a reload is missing. Both extra names begin with a dot, so that ``include conf.d/*`` does not find them.
+    From the replacement until the reload has succeeded, the old file has a second name, and an empty file tells the
+    next start that a reload is missing. These names begin with a dot, so that ``include conf.d/*`` does not find them.
     """
 
     path: Path
@@ -59,8 +59,8 @@ class Output:
     timeout_s: float
 
     def __post_init__(self) -> None:
-        self._new, self._old = (self.path.with_name(f".{self.path.name}.{end}") for end in ("new", "old"))
-        self._needs_reload = False  # of a first file, which stays: the program may need it in order to start
+        names = (f".{self.path.name}.{end}" for end in ("new", "old", "pending"))
+        self._new, self._old, self._pending = map(self.path.with_name, names)
 
     async def write(self, content: bytes) -> bool:
         """Replace the file unless it has this content. Returns whether the program has got a new one.
@@ -68,36 +68,48 @@ class Output:
         Raises:
             CommandError, OSError: the file is as it was.
         """
-        existed = self.path.exists()
-        if existed and self.path.read_bytes() == content and not (self._needs_reload or self._old.exists()):
+        before, is_pending = self.path.read_bytes() if self.path.exists() else None, self._pending.exists()
+        if before == content and not is_pending:
             return False
+        may_stay = False  # a first file does once it is checked: the program may need it in order to start
+        if not is_pending:
+            self._old.unlink(missing_ok=True)
         try:
+            if before is not None and not self._old.exists():
+                self._keep_old(before)
             self._prepare(content)
             if "{}" in self.check:
                 await self._run("check", ["sh", "-c", self.check.replace("{}", shlex.quote(str(self._new)))])
-            if existed and not self._old.exists():
-                os.link(self.path, self._old)
+            self._pending.touch()
             self._new.replace(self.path)
             sync_directory(self.path.parent)
-        finally:
-            self._new.unlink(missing_ok=True)
-        is_checked = False
-        try:
             if self.check and "{}" not in self.check:
                 await self._run("check", ["sh", "-c", self.check])
-            is_checked = self._needs_reload = True
+            may_stay = is_pending = True
             if self.reload:
                 await self._run("reload", self.reload)
+            is_pending = False
         except BaseException:
             if self._old.exists():
                 self._old.replace(self.path)
-                self._old.unlink(missing_ok=True)  # renaming does nothing if both names are of the same file
-            elif not is_checked:
-                self.path.unlink()
+            elif before is None and not may_stay:
+                self.path.unlink(missing_ok=True)
             raise
-        self._needs_reload = False
-        self._old.unlink(missing_ok=True)
+        finally:
+            if not is_pending:
+                self._pending.unlink(missing_ok=True)
+            self._new.unlink(missing_ok=True)
+            with suppress(FileNotFoundError):
+                if not is_pending or self._old.samefile(self.path):  # then renaming has done nothing
+                    self._old.unlink()
         return True
+
+    def _keep_old(self, content: bytes) -> None:
+        try:
+            os.link(self.path, self._old)
+        except OSError:  # the file is another user's, or the file system has no hard links
+            self._prepare(content)
+            self._new.replace(self._old)
 
     def _prepare(self, content: bytes) -> None:
         """Write the new file, with the owner and the mode of the old one."""
@@ -105,8 +117,9 @@ class Output:
         self._new.unlink(missing_ok=True)
         with open(self._new, "xb", opener=partial(os.open, mode=0o600 if old else 0o666)) as file:
             if old:
-                with suppress(PermissionError):
-                    os.fchown(file.fileno(), old.st_uid, old.st_gid)
+                with suppress(PermissionError):  # only root may do the second
+                    os.fchown(file.fileno(), -1, old.st_gid)
+                    os.fchown(file.fileno(), old.st_uid, -1)
                 os.fchmod(file.fileno(), stat.S_IMODE(old.st_mode))
             file.write(content)
             file.flush()
@@ -140,7 +153,7 @@ class Output:
 )
 @settle_option
 @click.option(
-    "--timeout", "timeout_s", type=Duration(), default="30s", show_default=True, help="Time limit of check and reload."
+    "--timeout", "timeout_s", type=Wait(), default="30s", show_default=True, help="Time limit of check and reload."
 )
 @connected
 async def render_command(
@@ -158,8 +171,8 @@ async def render_command(
             raise CommandError("--watch, --check and a program require a file as OUTPUT", Status.BAD_ARGUMENTS)
         sys.stdout.buffer.write(await _render(channel, template, Reading(channel), set()))
         return
-    path = Path(output).resolve()
-    if path == template.resolve() or (path.exists() and not path.is_file()):
+    path = Path(os.path.realpath(output))  # a symbolic link stays one
+    if path == template.resolve() or (os.path.lexists(path) and not path.is_file()):
         raise CommandError(f"{output} cannot be replaced; name another file, or -", Status.BAD_ARGUMENTS)
     if not os.access(path.parent, os.W_OK):
         raise CommandError(f"cannot write in the directory {path.parent}", Status.IO)

@@ -6,6 +6,8 @@ import os
 import re
 import signal
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from functools import partial
 from typing import Final
 
 import click
@@ -30,13 +32,15 @@ from twistedkv.cli.terminal import printable
 from twistedkv.client.concurrency.task import first_of
 from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import KVError
+from twistedkv.reactor import Reactor
 
 # Whoever may write a key must not be able to run code by it, or to redirect the program's traffic.
 _PROTECTED: Final = re.compile(
     r"(LD|DYLD|BASH|GLIBC|MALLOC|XDG|GIT|GEM|BUNDLE|NPM_CONFIG|DOTNET|CORECLR|OPENSSL|SSL_CERT|ETCDCTL|TWISTEDKVCTL)_.*"
     r"|(PYTHON|PERL|RUBY|LUA_|PHP_INI|ERL_).*|_?(JAVA|JDK_JAVA)_(TOOL_)?(OPTIONS|OPTS|HOME)|NODE_(OPTIONS|PATH|EXTRA_CA_CERTS)"
     r"|(CLASS|CD|GCONV_|LOC|NLS)?PATH|HOME|SHELL|SHELLOPTS|BASHOPTS|ENV|IFS|PS4|PROMPT_COMMAND|ZDOTDIR|TMPDIR|PHPRC"
-    r"|EDITOR|VISUAL|PAGER|BROWSER|HOSTALIASES|RES_OPTIONS|LOCALDOMAIN|SSLKEYLOGFILE|(HTTPS?|ALL)_PROXY|\w+_CA_BUNDLE"
+    r"|EDITOR|VISUAL|PAGER|BROWSER|HOSTALIASES|RES_OPTIONS|LOCALDOMAIN|SSLKEYLOGFILE|\w+_CA_BUNDLE"
+    r"|(HTTPS?|ALL|NO)_PROXY|\w+_ASKPASS|LESS(OPEN|CLOSE)|KUBECONFIG"
 )
 _MAX_VARIABLE_BYTES: Final = 131_071  # of NAME=VALUE; execve(2), MAX_ARG_STRLEN
 
@@ -50,6 +54,8 @@ def variables_of(pairs: Mapping[bytes, bytes], prefix: bytes, allowed: Sequence[
     variables: dict[str, str] = {}
     sources: dict[str, str] = {}
     for key, value in pairs.items():
+        if key.endswith(b"/") and not value:  # a folder, as Consul has them
+            continue
         name = re.sub(rb"[/. -]", b"_", key.removeprefix(prefix).lstrip(b"/")).upper().decode("latin-1")
         shown = printable(key)
         if not re.fullmatch(r"[A-Z_][A-Z0-9_]*", name):
@@ -64,6 +70,85 @@ def variables_of(pairs: Mapping[bytes, bytes], prefix: bytes, allowed: Sequence[
             raise CommandError(f"the value of {shown} is too long for a variable, which can have 128 KiB")
         variables[name], sources[name] = text_of(key, value), shown
     return variables
+
+
+@dataclass
+class Variables:
+    """The variables from the keys below some prefixes, of which later ones override."""
+
+    channel: Channel
+    prefixes: Sequence[str]
+    allowed: Sequence[str]
+
+    async def read(self) -> dict[str, str]:
+        """Read all at one revision. Raises CommandError if a program cannot have them."""
+        self._reading = Reading(self.channel)
+        variables: dict[str, str] = {}
+        for prefix in map(os.fsencode, self.prefixes):
+            folder = prefix + b"/" if prefix[-1:].isalnum() else prefix  # settings/shop is not settings/shopping
+            variables |= variables_of(await self._reading.read(folder, True), folder, self.allowed)
+        size = sum(len(os.fsencode(name + each)) + 10 for name, each in {**os.environ, **variables}.items())
+        if size > os.sysconf("SC_ARG_MAX") - _MAX_VARIABLE_BYTES:  # with =, NUL, a pointer, and room for arguments
+            raise CommandError(f"the variables have {size >> 10} KiB together, which is too much for a program")
+        return variables
+
+    async def first(self) -> dict[str, str]:
+        """Like :meth:`read`, with a warning if there are none."""
+        if not (variables := await self.read()):
+            say(f"there are no keys below {' or '.join(self.prefixes)}")
+        return variables
+
+    async def other_than(self, used: dict[str, str], settle_s: float) -> dict[str, str]:
+        """Wait until the variables are different and valid."""
+        attempts, pauses = Attempts(), list[Deferred[None]]()
+        while True:
+            await first_of(Deferred.fromCoroutine(self._reading.until_changed(settle_s)), *pauses)
+            try:
+                if (variables := await self.read()) != used:
+                    return variables
+                attempts.succeeded()
+                pauses = []
+            except (CommandError, KVError) as error:
+                pauses = [deferLater(self.channel.reactor, attempts.failed(error, "the program goes on as it is"))]
+
+
+async def _supervise(
+    source: Variables, arguments: Sequence[str], on_change: str | signal.Signals, settle_s: float, timeout_s: float
+) -> int:
+    """Run the program until it ends by itself or by a signal from outside, and return its status."""
+    log_to_terminal()
+    reactor, variables = source.channel.reactor, await source.first()
+    with SignalInbox(reactor) as signals:
+        program = Program(reactor, arguments, variables)
+        try:
+            while program.status is None:
+                news: list[dict[str, str]] = []
+                changing = Deferred.fromCoroutine(source.other_than(variables, settle_s)).addCallback(news.append)
+                await first_of(program.when_ended(), changing, Deferred.fromCoroutine(signals.pass_on(program)))
+                if not news:
+                    break
+                (variables,) = news
+                if isinstance(on_change, signal.Signals):
+                    program.signal(on_change)
+                elif await _stop_for_restart(reactor, program, signals, timeout_s):
+                    program = Program(reactor, arguments, variables)
+        finally:
+            if program.status is None:
+                await signals.stop(program, timeout_s)
+    return program.status or 0
+
+
+async def _stop_for_restart(reactor: Reactor, program: Program, signals: SignalInbox, timeout_s: float) -> bool:
+    """Stop the program. Returns False if it must not start again, because it was asked to end."""
+    if not signals.received.isdisjoint(STOP_SIGNALS):
+        signals.received -= {signal.SIGINT, signal.SIGQUIT}  # some programs go on after these
+        passing = Deferred.fromCoroutine(signals.pass_on(program))
+        await first_of(program.when_ended(), deferLater(reactor, timeout_s), passing)
+    if program.status is not None or not signals.received.isdisjoint(STOP_SIGNALS):
+        return False
+    say("the settings have changed; restarting the program")
+    await signals.stop(program, timeout_s)
+    return signals.received.isdisjoint(STOP_SIGNALS)
 
 
 def _action(_: click.Context, __: click.Parameter, text: str | None) -> str | signal.Signals | None:
@@ -102,57 +187,11 @@ def run(
         raise CommandError("specify a prefix and a program: run --env PREFIX -- PROGRAM", Status.BAD_ARGUMENTS)
     path, allowed = find_program(program[0]), [name.upper() for names in allow for name in names.split(",")]
 
-    async def read(reading: Reading) -> dict[str, str]:
-        variables: dict[str, str] = {}
-        for prefix in map(os.fsencode, prefixes):
-            variables |= variables_of(await reading.read(prefix, True), prefix, allowed)
-        return variables
-
-    async def read_first(reading: Reading) -> dict[str, str]:
-        if not (variables := await read(reading)):
-            say(f"there are no keys below {' or '.join(prefixes)}")
-        return variables
-
-    async def until_different(
-        channel: Channel, reading: Reading, used: dict[str, str]
-    ) -> tuple[Reading, dict[str, str]]:
-        attempts = Attempts()
-        await reading.until_changed(settle_s)
-        while True:
-            reading, waits = Reading(channel), list[Deferred[None]]()
-            try:
-                if (variables := await read(reading)) != used:
-                    return reading, variables
-                attempts.succeeded()
-            except (CommandError, KVError) as error:
-                waits.append(deferLater(channel.reactor, attempts.failed(error, "the program goes on as it is")))
-            await first_of(Deferred.fromCoroutine(reading.until_changed(settle_s)), *waits)
-
-    async def supervise(channel: Channel) -> int:
-        log_to_terminal()
-        variables = await read_first(reading := Reading(channel))
-        with SignalInbox(channel.reactor) as signals:
-            running = Program(channel.reactor, program, variables)
-            while running.status is None:
-                news: list[tuple[Reading, dict[str, str]]] = []
-                changing = Deferred.fromCoroutine(until_different(channel, reading, variables)).addCallback(news.append)
-                passing = Deferred.fromCoroutine(signals.pass_on(running))
-                await first_of(running.when_ended(), changing, passing)
-                if not news:
-                    break
-                reading, variables = news[0]
-                if isinstance(on_change, signal.Signals):
-                    running.signal(on_change)
-                elif signals.received.isdisjoint(STOP_SIGNALS):
-                    say("the settings have changed; restarting the program")
-                    await running.stop(stop_timeout_s)
-                    if signals.received.isdisjoint(STOP_SIGNALS):
-                        running = Program(channel.reactor, program, variables)
-        return running.status or 0
-
+    source = partial(Variables, prefixes=prefixes, allowed=allowed)
     if on_change is not None:
-        raise click.exceptions.Exit(run_connected(supervise))
-    variables = run_connected(lambda channel: read_first(Reading(channel)))
+        status = run_connected(lambda kv: _supervise(source(kv), program, on_change, settle_s, stop_timeout_s))
+        raise click.exceptions.Exit(status)
+    variables = run_connected(lambda kv: source(kv).first())
     for ignored in (signal.SIGPIPE, signal.SIGXFSZ):  # by Python, which the program would inherit
         signal.signal(ignored, signal.SIG_DFL)
     os.execve(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import re
 import signal
 import socket
 import ssl
@@ -36,9 +37,8 @@ class Check:
     """How to find out whether a program works.
 
     Args:
-        target: an ``http://`` or ``https://`` URL that answers a GET with 2xx or 3xx, a ``tcp://host:port`` that
-        accepts
-            a connection, a shell command that exits with 0, or a function that neither returns False nor raises. A
+        target: an ``http://`` or ``https://`` URL that answers a GET with 2xx or 3xx, a ``tcp://host:port`` that takes
+            a connection, a shell command that exits with 0, or a function that returns None or something true. A
             function runs in a thread unless it is ``async``.
         interval_s: between two checks. After a failure, the next check comes in half that time.
         failures: in a row, after which the program counts as failed. One success is enough to come back.
@@ -53,7 +53,7 @@ class Check:
     interval_s: float = 1.0
     timeout_s: float = 1.0
     failures: int = 2
-    verify: bool | str = True
+    verify: bool | str | os.PathLike[str] = True
 
     def __post_init__(self) -> None:
         if not (self.interval_s > 0 and self.timeout_s > 0 and self.failures > 0):
@@ -62,18 +62,20 @@ class Check:
             url = urlsplit(self.target)
             if url.scheme not in ("http", "https", "tcp") or not url.hostname or (url.scheme == "tcp" and not url.port):
                 raise ValueError(f"{self.target!r} is not a check such as http://127.0.0.1:8080/ or tcp://127.0.0.1:80")
+            if url.username is not None or not re.fullmatch("[!-~]*", url.path + url.query):
+                raise ValueError("the URL of a check cannot have a user, spaces or letters beyond ASCII")
             _ = url.port, url.scheme == "https" and self._context  # each raises its error now
-        elif not self.target:
-            raise ValueError("the check is empty")
+        elif not (self.target.strip() if isinstance(self.target, str) else callable(self.target)):
+            raise ValueError("a check must be a URL, a command or a function")
 
     @property
     def _is_url(self) -> bool:
-        return "://" in str(self.target).partition(" ")[0]
+        return isinstance(self.target, str) and re.match(r"\w+://", self.target) is not None
 
     @cached_property
     def _context(self) -> ssl.SSLContext:
         try:
-            context = ssl.create_default_context(cafile=self.verify if isinstance(self.verify, str) else None)
+            context = ssl.create_default_context(cafile=None if isinstance(self.verify, bool) else self.verify)
         except OSError as error:
             raise ValueError(f"the CA file {self.verify} of the check cannot be used: {error}") from error
         if not self.verify:

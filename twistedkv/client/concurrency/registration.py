@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from typing import Final
 
 from twisted.internet.defer import Deferred
+from twisted.internet.task import deferLater
 
 from twistedkv.client.awaitable import returns_deferred, runs_in_task
 from twistedkv.client.concurrency.checks import Check, Health
@@ -14,8 +16,10 @@ from twistedkv.client.kv.txn import put_request
 from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import KVError, LeaseNotFoundError
 from twistedkv.pb.keys import as_bytes
-from twistedkv.pb.methods import PUT, TXN
-from twistedkv.pb.rpc_pb2 import Compare, RequestOp, TxnRequest
+from twistedkv.pb.methods import LEASE_REVOKE, PUT, TXN
+from twistedkv.pb.rpc_pb2 import Compare, LeaseRevokeRequest, RequestOp, TxnRequest
+
+_RETRY_S: Final = 0.5
 
 
 class Registration(LeasedTask):
@@ -36,6 +40,7 @@ class Registration(LeasedTask):
         self._check = check
         self._is_withdrawn = check is not None  # until the check passes
         self._is_put = False
+        self._holders: set[int] = set()  # the leases that may have the key, even if this client has given them up
 
     @property
     def is_registered(self) -> bool:
@@ -66,20 +71,35 @@ class Registration(LeasedTask):
         if self._check is None:
             return await super()._persist()
         health = Health(self._check, self._channel.reactor, repr(self._key.decode(errors="replace")), runs_in_task())
+        self._is_withdrawn = True
         await self.check_permission()
         self._succeeded()
+        await health.until_passing()
         while True:
-            await health.until_passing()
             self._is_withdrawn = False
             # The check goes on during an outage, so that a program that has failed meanwhile does not come back.
             await first_of(Deferred.fromCoroutine(health.until_failing()), Deferred.fromCoroutine(super()._persist()))
             self._is_withdrawn = True
-            with suppress(KVError):  # the lease expires then
-                await self._lease.revoke()
+            await first_of(Deferred.fromCoroutine(self._withdraw()), Deferred.fromCoroutine(health.until_passing()))
+
+    async def _withdraw(self) -> None:
+        """Delete the key, and then wait. A cluster that returns from an outage gives each lease its whole TTL again."""
+        self._lease.revoke().addErrback(lambda _: None)  # also ends its renewal
+        while self._holders:
+            holder = min(self._holders)
+            try:
+                with suppress(LeaseNotFoundError):
+                    await self._channel.unary(LEASE_REVOKE, LeaseRevokeRequest(ID=holder))
+                self._holders.discard(holder)
+            except KVError:
+                await deferLater(self._channel.reactor, _RETRY_S)
+        await Deferred()
 
     async def _attempt(self) -> None:
         lease = await self._renew_lease()
+        self._holders.add(lease.id)
         response = await self._channel.unary(PUT, put_request(self._key, self._value, lease))
+        self._holders = {lease.id}
         self._is_put = True
         try:
             self._succeeded()

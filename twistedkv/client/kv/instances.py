@@ -133,7 +133,7 @@ def _split(address: str) -> tuple[str, int | None]:
         is_bare = address.count(":") > 1 and "[" not in address and "/" not in address  # IPv6 without a port
         parts = urlsplit(address if "://" in address else f"//[{address}]" if is_bare else f"//{address}")
         host, port = (parts.hostname or "").removesuffix("."), parts.port
-        if port == 0 or "%" in host or (not parts.scheme and (parts.path or parts.query or "@" in address)):
+        if port == 0 or "%" in host or (not parts.scheme and re.search("[/?#@]", address)):
             raise ValueError
         if not _HOST.fullmatch(host):
             parsed = ip_address(host)
