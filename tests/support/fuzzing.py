@@ -23,6 +23,7 @@ from tests.support.services import ServingMember
 from twistedkv.api.http.jsonpb import from_json, to_json
 from twistedkv.cli.keyspace.records import RecordError, read_records
 from twistedkv.cli.keyspace.timeparse import parse_time, time_text
+from twistedkv.client.kv.instances import Instance
 from twistedkv.config.invitations import Token
 from twistedkv.config.urls import Url
 from twistedkv.gocompat.jsonparse import JSONError
@@ -347,6 +348,25 @@ def _read_token(data: bytes) -> None:
             Token.read(f"twistedkv --join tkv1{text.decode('utf-8', 'surrogateescape')}")
 
 
+# --- values of keys --------------------------------------------------------------------------------------------------
+
+
+def _instance_seeds() -> list[bytes]:
+    ours = Instance("web", "[::1]:80", ["v2"], _NOW).encoded()
+    return [ours, b'{"addr": "a.example:1", "Metadata": {}}', b"10.0.0.5:8080", b"https://u@a.example./b?c", b"fe80::1"]
+
+
+def _read_instance(data: bytes) -> None:
+    """The input as a value, and as the name of a service. What is accepted reads the same after it was written."""
+    for key, value in ((b"services/web/1", data), (b"services/" + data + b"/1", b"a:1")):
+        try:
+            instance = Instance.parse(key, value)
+        except ValueError:
+            continue
+        if Instance.parse(key, instance.encoded()) != instance:
+            raise AssertionError(f"{instance!r} is read differently after it was written")
+
+
 TARGETS: Final[dict[str, FuzzTarget]] = {
     "frames": FuzzTarget(_frame_seeds, _read_frames),
     "calls": FuzzTarget(_call_seeds, _call),
@@ -360,6 +380,7 @@ TARGETS: Final[dict[str, FuzzTarget]] = {
     "import": FuzzTarget(_import_seeds, _read_import),
     "times": FuzzTarget(_time_seeds, _read_time),
     "tokens": FuzzTarget(_token_seeds, _read_token),
+    "instances": FuzzTarget(_instance_seeds, _read_instance),
 }
 
 HANG_S: Final = 1.0  # of CPU time, for one input
