@@ -164,12 +164,18 @@ class SignalInbox:
 async def run_until(work: Deferred[Any], *events: Deferred[Any]) -> None:
     """Cancel ``work`` at the first event, and wait until it has cleaned up. If it fails before, so does this."""
     watching: Deferred[Any] = Deferred()  # ignores the result once it is cancelled
-    work.addBoth(watching.callback)
+    ended: Deferred[None] = Deferred()  # work itself cannot be awaited from within its own callback
+
+    def end(result: object) -> None:
+        ended.callback(None)
+        watching.callback(result)
+
+    work.addBoth(end)
     try:
         await first_of(watching, *events)
     finally:
         work.cancel()
-        await work
+        await ended
 
 
 def _pass_on(number: int, program: Program) -> None:

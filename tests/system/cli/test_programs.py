@@ -1,4 +1,4 @@
-"""``service register``, ``run`` and ``render`` with real programs, signals and files."""
+"""``service register``, ``run``, ``watch`` and ``render`` with real programs, signals and files."""
 
 from __future__ import annotations
 
@@ -210,6 +210,17 @@ class RunTests(Case):
         self.expect("INT")
         self.command.send_signal(signal.SIGCONT)
         self.change("2")
+
+
+class WatchTests(Case):
+    def test_program(self) -> None:
+        """The program runs after a change, gets SIGTERM when tkv does, and is waited for."""
+        self.tkv("watch", "a", f"--rev={self.kv.put('a', 'b')}", *REPORTER)
+        for line in ("PUT", "a", "b", "ready"):
+            self.expect(line)
+        self.expect("TERM", after=signal.SIGTERM)
+        self.end_program(0)
+        self.expect_end(-signal.SIGTERM)
 
 
 class RenderTests(Case):
