@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
+from collections.abc import Sequence
 from contextlib import suppress
 
 from twisted.internet.defer import Deferred
@@ -28,6 +29,7 @@ class Catalog:
         self.is_loaded = False
         self._clock = channel.reactor
         self._services: dict[str, dict[bytes, Instance]] = {}
+        self._sorted: dict[str, Sequence[Instance]] = {}
         self._indexes: dict[str, int] = {}
         self._waiting: defaultdict[str, list[Deferred[None]]] = defaultdict(list)
 
@@ -41,9 +43,11 @@ class Catalog:
         """The services that have instances."""
         return sorted(self._services)
 
-    def instances(self, service: str) -> list[Instance]:
-        """The instances of a service, sorted by address."""
-        return sorted(self._services.get(service, {}).values(), key=lambda each: each.address)
+    def instances(self, service: str) -> Sequence[Instance]:
+        """The instances of a service, sorted by address. It is the same object until they change."""
+        if service in self._services and service not in self._sorted:
+            self._sorted[service] = sorted(self._services[service].values(), key=lambda each: each.address)
+        return self._sorted.get(service, ())
 
     def index(self, service: str) -> int:
         """The revision at which the instances were last seen to change; 0 while there are none."""
@@ -74,12 +78,19 @@ class Catalog:
         service = key.removeprefix(SERVICES).partition(b"/")[0].decode(errors="replace").lower()
         instances = self._services.setdefault(service, {})
         old = instances.pop(key, None)
+        self._sorted.pop(service, None)
         if new is not None:
             instances[key] = new
         if new != old:  # after an outage, an instance is put again with a new lease
             self._indexes[service] = change.revision
-            for waiting in self._waiting.pop(service, ()):
-                self._clock.callLater(0, waiting.callback, None)  # after the other changes of this transaction
+            if waiting := self._waiting.pop(service, None):
+                self._clock.callLater(0, _wake, waiting)  # after the other changes of this transaction
         if not instances:
             del self._services[service]
             self._indexes.pop(service, None)
+
+
+def _wake(waiting: list[Deferred[None]]) -> None:
+    for each in waiting:
+        if not each.called:  # it may have been cancelled since the change
+            each.callback(None)

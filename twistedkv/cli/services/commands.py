@@ -163,6 +163,10 @@ async def serve(channel: Channel, dns: tuple[str, int] | None, http: tuple[str, 
     log_to_terminal()
     reactor: Any = channel.reactor  # Twisted's annotations of ports and factories are too narrow
     catalog = Catalog(channel)
+
+    def shown(host: str, port: int) -> str:
+        return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+
     with ExitStack() as ports, SignalInbox(reactor) as signals:
         try:
             if dns:
@@ -177,12 +181,12 @@ async def serve(channel: Channel, dns: tuple[str, int] | None, http: tuple[str, 
                 http = (http[0], web.getHost().port)
         except CannotListenError as error:
             reason = getattr(error.socketError, "strerror", error.socketError)
-            raise CommandError(f"cannot listen on {error.interface}:{error.port}: {reason}", Status.IO) from None
+            raise CommandError(f"cannot listen on {shown(error.interface, error.port)}: {reason}", Status.IO) from None
 
         async def follow() -> None:
             async with catalog.mirror:
                 catalog.load()
-                served = [f"{what} on {where[0]}:{where[1]}" for what, where in (("DNS", dns), ("HTTP", http)) if where]
+                served = [f"{what} on {shown(*where)}" for what, where in (("DNS", dns), ("HTTP", http)) if where]
                 say(f"serving {' and '.join(served)}")
                 await Deferred()
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from io import BytesIO
 from typing import Any, Final
 
 import orjson
@@ -28,9 +29,19 @@ class CatalogSite(Site):
     """Serves a catalog, without a log of requests."""
 
     def __init__(self, catalog: Catalog, clock: IReactorTime) -> None:
-        super().__init__(_Routes(catalog, clock), timeout=_IDLE_S, reactor=clock)
+        super().__init__(_Routes(catalog, clock), _Bodiless, timeout=_IDLE_S, reactor=clock)
 
     def log(self, request: Any) -> None:
+        pass
+
+
+class _Bodiless(Request):
+    """Drops the body, which Twisted would keep in a file however large it is."""
+
+    def gotLength(self, length: int | None) -> None:
+        self.content = BytesIO()
+
+    def handleContentChunk(self, data: bytes) -> None:
         pass
 
 
