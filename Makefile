@@ -16,7 +16,7 @@ TRIAL := $(PY) -m twisted.trial
 # Tests with real processes mostly wait for them, so more of them run at a time than there are cores.
 TIER := $(TRIAL) -j 4
 # These measure how soon something happens, or how much CPU time it takes, so few of them run at a time.
-TIMED_TESTS := $(patsubst %,tests/long/test_%.py,alerts etcdctl_check idle lost_network outages standby)
+TIMED_TESTS := $(patsubst %,tests/long/test_%.py,alerts etcdctl_check idle lost_network outages services_outage standby)
 UNTIMED_TESTS = $(filter-out $(TIMED_TESTS),$(shell find tests/long -name 'test_*.py' | sort))
 
 # What an installation copies; the package itself is used where it is.
@@ -51,7 +51,7 @@ check: .venv/.dev .venv/.protoc ## Check style, types and generated files.
 check-console: tools/console/node_modules ## Check style and types of the console's JavaScript. Needs Node.js and npm.
 	npm --prefix tools/console --silent run check
 
-test-system: .venv/.dev helm ## Test real processes and the manual's examples. Needs etcdctl, curl, faketime and Prometheus.
+test-system: .venv/.dev helm ## Test real processes and the manual's examples. Needs etcdctl, curl, faketime, Prometheus, nginx and dig.
 	$(TIER) tests.system
 
 test-postgresql: .venv/.dev helm ## Test with PostgreSQL and PgBouncer.
@@ -119,6 +119,9 @@ bench-cluster: .venv/.dev etcd ## Send the heavy requests to three members with 
 
 bench-replicas: .venv/.dev ## Measure how much work two replicas take off a leader.
 	$(PY) -m bench.replicas
+
+bench-services: .venv/.dev ## Measure DNS, registrations and templates with 10,000 instances of 500 services.
+	$(PY) -m bench.services
 
 generate: .venv/.dev .venv/.protoc ## Regenerate the protobuf modules, docs/configuration.md and the man page.
 	$(PROTOC_PY) tools/protobuf.py
