@@ -23,6 +23,7 @@ RUN_BY: Final = {
     "plugins.md": "tests/system/process/test_plugins.py",
     "postgresql.md": "tests/postgresql/test_setup_page.py",
     "security.md": "tests/system/cli/test_profiles.py",
+    "services.md": "tests/system/docs/test_services_page.py",
     "testing.md": "tests/install/test_packaging.py",
     "upgrading.md": "tests/long/test_upgrade.py",
 }

@@ -1,0 +1,146 @@
+"""Runs ``docs/services.md`` with the real nginx, Prometheus and dig, and lets instances come and go."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import shutil
+import subprocess
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+from typing import Final
+from urllib.request import urlopen
+
+from tests import ROOT
+from tests.support.documentation import DocumentationCase, blocks
+from tests.support.programs import require
+from tests.support.servers.cluster import until
+from tests.support.servers.processes import HANG_S, ServerProcess, free_ports
+
+_AIM_S: Final = 2.0  # for an instance to be gone, in addition to the intervals
+_PROMETHEUS_S: Final = 11.0  # its refresh_interval, and two queues that it empties every five seconds
+_PORTS: Final = (8080, 8081, 8082, 8083, 8084, 8085, 8500, 8600)
+
+
+class ServicesPageCase(DocumentationCase):
+    """Ports are named as on the page; 8084 and 8085 are for further instances."""
+
+    server: ServerProcess | None = None  # in place of the page's member
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.ports = dict(zip(_PORTS, free_ports(len(_PORTS)), strict=True))
+        require("prometheus", package="prometheus")
+        require("dig", package="bind9-dnsutils")
+        nginx = shutil.which("nginx", path="/usr/sbin") or require("nginx", package="nginx-light")
+        user = "setpriv --reuid=65534 --regid=65534 --clear-groups" if os.getuid() == 0 else ""
+        if user:  # the page must work without root
+            self.directory.chmod(0o1777)
+        (self.home / "nginx").write_text(f'#!/bin/sh\nexec {user} {nginx} "$@"\n')
+        (self.home / "nginx").chmod(0o755)
+
+    def localized(self, text: str) -> str:
+        return re.sub(r"\b8\d{3}\b", lambda port: str(self.ports[int(port[0])]), super().localized(text))
+
+    def _environment(self) -> dict[str, str]:
+        usual = super()._environment()
+        endpoints = {"TWISTEDKVCTL_ENDPOINTS": self.server.endpoint} if self.server else {}
+        return usual | endpoints | {"PATH": f"{self.home}{os.pathsep}{usual['PATH']}"}
+
+    def follow_page(self) -> None:
+        """Run all blocks. Most servers do not say when they are ready, so this asks them."""
+        page = [each for each in blocks((ROOT / "docs/services.md").read_text()) if each.is_commands]
+        member, first, second, third, nginx, render, serve, prometheus, *others = page
+        self.run_block(replace(member, code=member.code.partition("twistedkv")[0]) if self.server else member)
+        self._scripts = {8081: first.script, 8082: second.script, 8083: third.script}
+        self._instances = {port: self.register(script) for port, script in self._scripts.items()}
+        for block in (serve, prometheus):
+            self._spawn(block.script)
+        until("DNS has the instances", lambda: self.in_dns() == set(self._scripts))
+        _, self._nginx_log = self._spawn(nginx.script)
+        self._spawn(f"until [ -s nginx.pid ]; do sleep 0.1; done\n{render.script}")
+        until("nginx answers", lambda: self.get(self.ports[8080], "/") == b"hello\n")
+        for block in others:
+            self.run_block(block)
+
+    def register(self, script: str) -> subprocess.Popen[bytes]:
+        """Run a script that ends with a registration, and return the process of tkv."""
+        return self._spawn(script.replace("tkv service register", "exec tkv service register"))[0]
+
+    def get(self, port: int, path: str) -> bytes:
+        with urlopen(f"http://127.0.0.1:{port}{path}", timeout=HANG_S) as response:
+            return bytes(response.read())
+
+    def in_dns(self) -> set[int]:
+        dig = ["dig", "@127.0.0.1", "-p", str(self.ports[8600]), "+short", "web.service.internal", "SRV"]
+        return self._named(subprocess.run(dig, capture_output=True, text=True, check=False).stdout)
+
+    def in_nginx(self) -> set[int]:
+        """The old file counts, too, because it is there until nginx has been told to reload."""
+        text = (self.directory / "nginx.conf").read_text()
+        with suppress(FileNotFoundError):
+            text += (self.directory / ".nginx.conf.old").read_text()
+        return self._named(text) - {8080}
+
+    def in_prometheus(self) -> set[int]:
+        targets = json.loads(self.get(self.prometheus_port, "/api/v1/targets"))["data"]["activeTargets"]
+        return self._named(" ".join(each["scrapeUrl"] for each in targets))
+
+    def _named(self, text: str) -> set[int]:
+        return {name for name, port in self.ports.items() if re.search(rf"\b{port}\b", text)}
+
+    def check_leaving_and_restarting(self) -> None:
+        """One instance is stopped, one fails its check, and one is killed. Then the others restart under load."""
+        healthy = self.directory / "site/healthy"
+        healthy.touch()
+        self.register("tkv service register web 127.0.0.1:8084 --check http://127.0.0.1:8081/healthy")
+        killed = self.register("tkv service register web 127.0.0.1:8085 --ttl 2s")
+        everybody = {8081, 8082, 8083, 8084, 8085}
+        until("all know all", lambda: self.in_prometheus() == self.in_nginx() == self.in_dns() == everybody)
+        self._instances[8083].terminate()
+        healthy.unlink()
+        killed.kill()
+        began_s = time.monotonic()
+
+        def left_s(intervals_s: float) -> float:
+            return began_s + _AIM_S + intervals_s - time.monotonic()
+
+        def is_gone(port: int) -> bool:
+            return port not in self.in_nginx() | self.in_dns()
+
+        for port, intervals_s in ((8083, 0.25), (8084, 2.25), (8085, 2.25)):  # --settle, and two checks or the TTL
+            until(f"{port} has left DNS and nginx", partial(is_gone, port), left_s(intervals_s))
+        with ThreadPoolExecutor(1) as pool:  # meanwhile, because Prometheus is slow
+            restarts = pool.submit(self._restart_under_load)
+            until("they have left Prometheus", lambda: self.in_prometheus() <= {8081, 8082}, left_s(2 + _PROMETHEUS_S))
+            restarts.result()
+        self.assertIn(b'"1"', self.get(self.prometheus_port, "/api/v1/query?query=last_over_time(greetings_total[5m])"))
+
+    def _restart_under_load(self) -> None:
+        done = threading.Event()
+
+        def load() -> int:
+            count = 0
+            while not done.wait(0.01):
+                self.assertEqual(self.get(self.ports[8080], "/"), b"hello\n")
+                count += 1
+            return count
+
+        with ThreadPoolExecutor(2) as pool:
+            loads = [pool.submit(load) for _ in range(2)]
+            try:
+                for port in (8081, 8082):
+                    self._instances[port].terminate()
+                    self._instances[port].wait(HANG_S)
+                    self._instances[port] = self.register(self._scripts[port])
+                    until(f"{port} is back", lambda: self.in_nginx() == {8081, 8082})
+            finally:
+                done.set()
+            self.assertGreater(min(each.result() for each in loads), 10)
+        log = self._nginx_log.read_text()  # nginx hides a failed request by sending it to the next instance
+        self.assertEqual(self._named(log) & {8081, 8082}, set(), log)
