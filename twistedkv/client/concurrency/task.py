@@ -138,7 +138,7 @@ class PersistentTask(ABC):
 
     def _ended(self, failure: Failure) -> None:
         self._failure = failure
-        if not is_cancellation(failure):
+        if not (is_cancellation(failure) or self._waiting):  # whoever waits gets the error itself
             _log.error("cannot {what}: {error}", what=self._what, error=failure.value)
         self._notify()
 

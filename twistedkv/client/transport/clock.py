@@ -10,7 +10,8 @@ import time
 from collections.abc import Callable
 from functools import cache
 from heapq import heapify, heappop, heappush
-from threading import Timer
+from queue import SimpleQueue
+from threading import Thread
 from typing import TYPE_CHECKING, Any, Final, cast
 
 from twisted.internet.base import DelayedCall, ReactorBase
@@ -63,6 +64,8 @@ class SteadyReactor:
         self._cancelled = 0  # how many of them
         self._alarm: DelayedCall | None = None  # the reactor's timer
         self._is_checking = False  # a thread will call _check
+        self._thread: Thread | None = None
+        self._wanted: SimpleQueue[None] = SimpleQueue()
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._reactor, name)
@@ -98,9 +101,21 @@ class SteadyReactor:
         self._alarm = self._reactor.callLater(max(0.0, self._calls[0].time - self.seconds()), self._run_due)
         if not self._is_checking:
             self._is_checking = True
-            thread = Timer(_CHECK_S, self._reactor.callFromThread, [self._check])
-            thread.daemon = True
-            self._reactor.callWhenRunning(thread.start)  # twistd forks before that, which ends threads
+            self._reactor.callWhenRunning(self._check_later)  # twistd forks before that, which ends threads
+
+    def _check_later(self) -> None:
+        """The thread stays, because starting one each time was half of the CPU time of an idle client."""
+        if self._thread is None or not self._thread.is_alive():
+            self._wanted = SimpleQueue()
+            self._thread = Thread(target=self._keep_checking, name="twistedkv-clock", daemon=True)
+            self._thread.start()
+        self._wanted.put(None)
+
+    def _keep_checking(self) -> None:
+        while True:
+            self._wanted.get()
+            time.sleep(_CHECK_S)  # noqa: TID251 - this is the clock that is passed in
+            self._reactor.callFromThread(self._check)
 
     def _check(self) -> None:
         self._is_checking = False
