@@ -1,7 +1,7 @@
 """The format of the v2 store's records in the database.
 
 - ``Bucket.DIRECTORY`` has a record for each node. The key is the path, or ``#`` and the path's SHA-256 if the path is
-  too long for a database index.
+  too long for a database index. :mod:`twistedkv.storage.columns` has the layout of the record.
 - ``Bucket.DIRECTORY_EVENTS`` has the recent events. All events of one write form a record; its key is the index of the
   first one, in 20 digits. It is deleted when its last event leaves the history.
 - ``directory_index`` in ``Bucket.META`` is the store's index, in decimal. Databases from before these records lack it.
@@ -27,6 +27,7 @@ from twistedkv.state.v2.nodes import Node
 from twistedkv.state.v2.tree import CLUSTER, KEYS, V2Store
 from twistedkv.state.v2.watch import CAPACITY, V2History, V2Hub
 from twistedkv.storage.backend import Bucket
+from twistedkv.storage.columns import NODE
 
 META_DIRECTORY_INDEX: Final = b"directory_index"
 
@@ -39,8 +40,6 @@ _MAX_KEY_BYTES: Final = 1000  # PostgreSQL's b-tree takes 2,704
 _CHUNK_BYTES: Final = 4 << 20  # a record of events ends with the event that exceeds this
 _SHOWN: Final = 200  # bytes of a key shown in an error message
 
-# A node: is_dir, created, modified, expires_ns, length of the path (0: the path is the key); then path and value.
-_NODE: Final = Struct(">BQQqI")
 # An event: action, flags (see _encode_event), lengths of key, value and previous value, then modified, created and
 # expires_ns of the node and of the previous node; then the three strings.
 _EVENT: Final = Struct(">BBIIIQQqQQq")
@@ -153,18 +152,18 @@ def _encode_node(node: Node) -> tuple[bytes, bytes]:
     key, path = node.path.encode("utf-8", "surrogateescape"), b""
     if len(key) > _MAX_KEY_BYTES:
         key, path = node_key(node.path), key
-    head = _NODE.pack(node.children is not None, node.created, node.modified, node.expires_ns, len(path))
+    head = NODE.pack(node.children is not None, node.created, node.modified, node.expires_ns, len(path))
     return key, head + path + node.value.encode("utf-8", "surrogateescape")
 
 
 def _decode_node(key: bytes, record: bytes) -> tuple[str, str | None, int, int, int]:
     """Returns path, value (None for a directory), created, modified and expires_ns."""
     try:
-        is_dir, created, modified, expires_ns, size = _NODE.unpack_from(record)
+        is_dir, created, modified, expires_ns, size = NODE.unpack_from(record)
     except struct.error as error:
         raise _damaged(key, "is too short") from error
-    end = _NODE.size + size
-    path = (record[_NODE.size : end] or key).decode("utf-8", "surrogateescape")
+    end = NODE.size + size
+    path = (record[NODE.size : end] or key).decode("utf-8", "surrogateescape")
     if is_dir > 1 or len(record) < end or (is_dir and len(record) > end) or (size and node_key(path) != key):
         raise _damaged(key, "is inconsistent")
     value = None if is_dir else record[end:].decode("utf-8", "surrogateescape")

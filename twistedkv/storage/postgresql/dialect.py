@@ -41,6 +41,7 @@ from twisted.logger import Logger
 
 from twistedkv.storage.backend import BackendError, DatabaseInUseError, DatabaseUnavailableError, RevisionRow, Size
 from twistedkv.storage.postgresql.url import ENCODING, LOCATION
+from twistedkv.storage.postgresql.views import PostgreSQLExpressions
 from twistedkv.storage.postgresql.walrows import replay
 from twistedkv.storage.sql.dialect import IN_USE, Dialect, Query, constant
 from twistedkv.storage.sql.schema import DELETED, HEAD_BYTES, head, key_revisions, metadata, revisions, schema_version
@@ -176,6 +177,7 @@ class PostgreSQL(Dialect):
         lock_wait_s: how long to wait for the lock, which the old session of a killed member may still hold.
     """
 
+    views = PostgreSQLExpressions()
     paramstyle = "format"
     extra = "postgres"
     is_remote = True

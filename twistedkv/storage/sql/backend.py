@@ -45,6 +45,7 @@ from twistedkv.storage.backend import (
     last_of,
     main_of,
 )
+from twistedkv.storage.columns import FIELDS
 from twistedkv.storage.paging import KeyColumns, Page, Visit
 from twistedkv.storage.previous import PreviousRow
 from twistedkv.storage.sql.commits import MARK, Commits, DatabaseChangedError
@@ -65,7 +66,7 @@ from twistedkv.storage.sql.schema import (
     revisions,
 )
 from twistedkv.storage.sql.times import RevisionTimes
-from twistedkv.storage.sql.views import update_views
+from twistedkv.storage.sql.views.queries import update_views
 from twistedkv.storage.wal.base import WALLocation
 
 # Rows or records per statement, largest first. The driver releases the interpreter lock for each statement, which costs
@@ -75,7 +76,6 @@ STATEMENT_BYTES = 4 << 20  # of values, unless there is only one; the driver cop
 SORTED_RECORDS = 10_000  # at a time, which holds the interpreter lock for about 3 ms
 INDEX_EVERY_ROWS = 50_000  # maximum lag of key_revisions; catching up takes about 150 ms
 _LAST = last_of(MAX_MAIN)
-_OR_REPLACE = " ON CONFLICT (key) DO UPDATE SET value = excluded.value"  # both databases have it
 
 
 class SQLBackend:
@@ -188,7 +188,7 @@ class SQLBackend:
     def records(self, bucket: Bucket) -> dict[bytes, bytes]:
         table = buckets[bucket]
         with self._connected() as connection:
-            found = dict(starmap(restore, self._dialect.rows(connection, select(table), {})))
+            found = dict(starmap(restore, self._dialect.rows(connection, select(table.c["key", "value"]), {})))
         if bucket is Bucket.META:
             found.pop(MARK, None)
         return found
@@ -317,7 +317,10 @@ class SQLBackend:
         one_row = str(insert(table).values([dict.fromkeys(table.c.keys())]).compile(self._engine))
         start, values, row = one_row.partition(" VALUES ")
         text = start + values + ", ".join([row] * count)  # Core would take 15 ms for 128 rows
-        return text if table in (revisions, revision_times) else text + _OR_REPLACE
+        if table in (revisions, revision_times):
+            return text
+        changes = ", ".join(f"{name} = excluded.{name}" for name in table.c.keys()[1:])
+        return f"{text} ON CONFLICT (key) DO UPDATE SET {changes}"
 
     def _find_ends(self, connection: Connection) -> None:
         self._newest = connection.execute(select(func.max(revisions.c.revision))).scalar() or 0
@@ -338,8 +341,10 @@ class SQLBackend:
             parameters = (key,) if value is None else (key, value)
             records.setdefault((bucket, value is None), []).append(parameters)
         for (bucket, deletes), changed in records.items():
+            fields = None if deletes else FIELDS.get(bucket)
             for some in in_slices(changed, SORTED_RECORDS):  # sorting halves the cost in SQLite
-                self._execute(connection, buckets[bucket], deletes, sorted(some, key=itemgetter(0)))
+                rows = [record + fields.of(record[1]) for record in some] if fields else some
+                self._execute(connection, buckets[bucket], deletes, sorted(rows, key=itemgetter(0)))
         self._execute(connection, revision_times, False, batch.times)
 
     def _execute(self, connection: Connection, table: Table, deletes: bool, rows: Sequence[Any]) -> None:
@@ -381,7 +386,6 @@ class SQLBackend:
         try:
             with self._dialect.transaction(connection):
                 bring_up_to_date(connection)
-                update_views(connection)
                 if self._commits is not None:
                     for batch in self._commits.resume(connection):
                         self._write_batch(connection, batch)
@@ -390,6 +394,8 @@ class SQLBackend:
                 if self._newest < known:  # a compaction never deletes the newest row
                     self._newest = known
                     raise DatabaseChangedError(self._dialect.display_url)
+                if self._dialect.views is not None:
+                    update_views(connection, self._dialect.views)
         except BaseException:
             disconnect(connection)
             raise

@@ -33,6 +33,7 @@ from sqlalchemy.exc import DBAPIError, OperationalError, SQLAlchemyError
 
 from twistedkv.storage.backend import BackendError, DatabaseUnavailableError, RevisionRow, Size
 from twistedkv.storage.paging import Visit
+from twistedkv.storage.sql.views.expressions import Expressions
 from twistedkv.storage.wal.format import Recovered
 
 Query: TypeAlias = "Select[*tuple[Any, ...]]"
@@ -103,6 +104,7 @@ class Dialect(ABC):
     is_remote = False  # whether a server has the database, which may lose what was written while the member runs
     max_key_bytes = 1 << 30  # of a record; longer ones cannot be in an index
     head_bytes: int | None = None  # how much of a key the index of key_revisions has; None for all of it
+    views: Expressions | None = Expressions()  # None for a database without views
 
     @abstractmethod
     def on_connect(self, connection: Any) -> None:

@@ -39,14 +39,16 @@ from sqlalchemy.schema import CreateColumn
 from twisted.logger import Logger
 
 from twistedkv.storage.backend import BackendError, Bucket
+from twistedkv.storage.columns import FIELDS
 
-VERSION = 4
+VERSION = 5
 Migration = Callable[[Connection], None]
 
 # An index entry in PostgreSQL can have at most 2,704 bytes, but a key 1 MiB: only the beginning of each key is indexed.
 HEAD_BYTES = 1024
 DELETED = -1  # key_revisions.value_bytes of a tombstone
 MIGRATED_ROWS = 1_000_000  # per statement and line in the log; takes a few seconds
+MIGRATED_RECORDS = 500  # per query
 
 _log = Logger()
 
@@ -86,7 +88,10 @@ key_revisions = Table(
 )
 Index("key_revisions_head", head(key_revisions.c.key), key_revisions.c.revision).ddl_if(dialect="postgresql")
 
-_FIRST_COLUMNS = {key_revisions.name: ("key", "revision")}  # of the tables that have more columns now
+# Of the tables that have more columns now.
+_FIRST_COLUMNS = {key_revisions.name: ("key", "revision")} | {
+    f"bucket_{each.value}": ("key", "value") for each in FIELDS
+}
 
 # The entry of key_revisions for each row. In SQLite, the column tombstone is stored after the value, so reading it
 # would visit all pages of a large value.
@@ -113,6 +118,10 @@ buckets: Mapping[Bucket, Table] = {
     )
     for bucket in Bucket
 }
+for _bucket, _fields in FIELDS.items():  # since version 5; only the views read them
+    for _name, _type in _fields.types.items():
+        _types = {int: BigInteger(), bool: Boolean(), bytes: revisions.c.value.type}
+        buckets[_bucket].append_column(Column(_name, _types[_type]))
 
 revision_times = Table(  # when each revision was reached: a row for each second that had changes
     "revision_times",
@@ -177,10 +186,7 @@ def _widen_index(connection: Connection) -> None:
     """
     name, revision = key_revisions.name, revisions.c.revision
     connection.exec_driver_sql(f"{'TRUNCATE' if connection.dialect.name == 'postgresql' else 'DELETE FROM'} {name}")
-    existing = {column["name"] for column in inspect(connection).get_columns(name)}
-    for column in key_revisions.c:
-        if column.name not in existing:
-            connection.exec_driver_sql(f"ALTER TABLE {name} ADD COLUMN {CreateColumn(column).compile(connection)}")
+    _add_columns(connection, key_revisions)
     total = connection.execute(select(func.count()).select_from(revisions)).scalar_one()
     after = 0
     for done in range(0, total, MIGRATED_ROWS):
@@ -196,8 +202,30 @@ def _widen_index(connection: Connection) -> None:
         after = last
 
 
+def _add_fields(connection: Connection) -> None:
+    """Version 5 added the fields of some records as columns, for the views."""
+    for bucket, fields in FIELDS.items():
+        table = buckets[bucket]
+        _add_columns(connection, table)
+        page = select(table.c["key", "value"]).order_by(table.c.key).limit(MIGRATED_RECORDS)
+        records = connection.execute(page).all()
+        while records:
+            changes = [dict(zip(fields.types, fields.of(value), strict=True), old=key) for key, value in records]
+            connection.execute(update(table).where(table.c.key == bindparam("old")), changes)
+            records = connection.execute(page.where(table.c.key > records[-1].key)).all()
+
+
+def _add_columns(connection: Connection, table: Table) -> None:
+    """Add the columns that ``table`` does not have yet."""
+    existing = {column["name"] for column in inspect(connection).get_columns(table.name)}
+    for column in table.c:
+        if column.name not in existing:
+            definition = CreateColumn(column).compile(connection)
+            connection.exec_driver_sql(f"ALTER TABLE {table.name} ADD COLUMN {definition}")
+
+
 # By version: the step that migrates the previous version to it.
-MIGRATIONS: Mapping[int, Migration] = {2: _add_directory, 3: _rename_buckets, 4: _widen_index}
+MIGRATIONS: Mapping[int, Migration] = {2: _add_directory, 3: _rename_buckets, 4: _widen_index, 5: _add_fields}
 
 
 def check_version(database: str, found: int, version: int = VERSION) -> None:

@@ -40,6 +40,7 @@ from twistedkv.storage.backend import BackendError, DatabaseInUseError, Revision
 from twistedkv.storage.paging import Visit
 from twistedkv.storage.sql.dialect import IN_USE, Dialect, Query, constant
 from twistedkv.storage.sql.schema import DELETED, key_revisions
+from twistedkv.storage.sql.views.sqlite import SQLiteExpressions
 from twistedkv.storage.wal.disk import CHECK_THE_DISK, drop_cache
 
 CACHE_KIB = 16 * 1024
@@ -94,6 +95,7 @@ class SQLite(Dialect):
     """
 
     paramstyle = "qmark"
+    views = SQLiteExpressions()
     connect_args = {"timeout": BUSY_TIMEOUT_S}
 
     def __init__(self, url: URL) -> None:
@@ -236,7 +238,7 @@ class SQLite(Dialect):
         for table in tables:
             for _, column, declared, *_ in connection.exec_driver_sql(f'PRAGMA table_info("{table}")').all():
                 expected = {"BLOB": "blob", "TEXT": "text"}.get(declared, "integer")
-                wrong = f'SELECT 1 FROM "{table}" WHERE typeof("{column}") <> \'{expected}\' LIMIT 1'
+                wrong = f"SELECT 1 FROM \"{table}\" WHERE typeof(\"{column}\") NOT IN ('{expected}', 'null') LIMIT 1"
                 if connection.exec_driver_sql(wrong).first():
                     damaged.append(f"{table}: the column {column} has values that are not of type {expected}")
         return damaged

@@ -193,7 +193,7 @@ class SchemaTests(OnSQLite, SynchronousTestCase):
         with engine.connect() as connection:
             for _ in range(2):  # the second time changes nothing
                 bring_up_to_date(connection, VERSION + 2, {VERSION + 1: add_colour, VERSION + 2: paint})
-            members = connection.execute(text("SELECT * FROM bucket_members")).all()
+            members = connection.execute(text("SELECT key, value, colour FROM bucket_members")).all()
             version = connection.execute(text("SELECT version FROM schema_version")).scalars().all()
         self.assertEqual(members, [(b"id", b"member", "blue")])
         self.assertEqual(version, [VERSION + 2])

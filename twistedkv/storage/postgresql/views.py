@@ -1,0 +1,51 @@
+"""PostgreSQL's parts of the views."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from sqlalchemy import Integer, case, cast, func, literal_column
+
+from twistedkv.storage.sql.schema import head
+from twistedkv.storage.sql.views.expressions import Expressions, Value
+
+# Valid UTF-8 without zero bytes, in hexadecimal. RFC 3629 §4.
+UTF8_IN_HEX = (
+    "^(?:0[1-9a-f]|[1-7].|(?:c[2-9a-f]|d.)[89ab].|(?:e0[ab]|e[1-9abcef][89ab]|ed[89]).[89ab].|"
+    "(?:f0[9ab]|f[1-3][89ab]|f48).[89ab].[89ab].)*$"
+)
+
+
+class PostgreSQLExpressions(Expressions):
+    """In PostgreSQL, text has no zero bytes, and only characters of the database's encoding."""
+
+    def replace_view(self, name: str, query: str) -> Sequence[str]:
+        return (f"CREATE OR REPLACE VIEW {name} AS {query}",)  # unlike DROP, it keeps the rights of other roles
+
+    def text(self, data: Value) -> Value:
+        # The format "escape" is longer than the data if there are zero bytes, backslashes, or bytes above 127.
+        escaped, digits = func.encode(data, "escape"), func.encode(data, "hex")
+        has_all_characters = func.getdatabaseencoding().in_(["UTF8", "SQL_ASCII"])
+        return case(
+            (func.octet_length(escaped) == func.octet_length(data), escaped),
+            (has_all_characters & digits.regexp_match(UTF8_IN_HEX), self.ascii(data)),
+            else_=literal_column(r"E'\\x'").concat(digits),
+        )
+
+    def ascii(self, data: Value) -> Value:
+        return func.convert_from(data, "UTF8")
+
+    def constant(self, data: bytes) -> Value:
+        return func.decode(data.hex(), "hex")
+
+    def rest(self, data: Value, skipped: Value) -> Value:
+        return super().rest(data, cast(skipped, Integer))
+
+    def time(self, seconds: Value) -> Value:
+        return func.to_timestamp(seconds)
+
+    def lease_id(self, number: Value) -> Value:
+        return func.lpad(func.to_hex(number), 16, "0")
+
+    def indexed(self, entry_key: Value) -> Value:
+        return head(entry_key)

@@ -1,0 +1,1 @@
+"""The views that show the tables in readable form; ``docs/sql.md`` describes them."""

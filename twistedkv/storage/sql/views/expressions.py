@@ -1,0 +1,65 @@
+"""What differs between the views of different databases."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any, TypeAlias
+
+from sqlalchemy import ColumnElement, Text, cast, func, literal_column, select
+
+from twistedkv.storage.sql.schema import revision_times
+
+Value: TypeAlias = ColumnElement[Any]
+
+
+class Expressions:
+    """The parts of the views that a database may replace. These defaults work in most, but show less.
+
+    They may use only built-in functions, so that any program can read the views. Literals become part of the text.
+    """
+
+    def replace_view(self, name: str, query: str) -> Sequence[str]:
+        """The statements that replace the view of another release. ``name`` is quoted."""
+        return f"DROP VIEW IF EXISTS {name}", f"CREATE VIEW {name} AS {query}"
+
+    def text(self, data: Value) -> Value:
+        """``data`` as text. Ideally only if it is UTF-8 without zero bytes, and else ``\\x`` and hexadecimal digits."""
+        return self.ascii(data)
+
+    def ascii(self, data: Value) -> Value:
+        """``data`` as text; it must be ASCII."""
+        return cast(data, Text)
+
+    def constant(self, data: bytes) -> Value:
+        """``data`` as a literal."""
+        return literal_column(f"x'{data.hex()}'")
+
+    def rest(self, data: Value, skipped: Value) -> Value:
+        """``data`` without its first ``skipped`` bytes."""
+        return func.substr(data, skipped + 1)
+
+    def time(self, seconds: Value) -> Value:
+        """A Unix time, ideally as a point in time."""
+        return seconds
+
+    def lease_id(self, number: Value) -> Value:
+        """The id of a lease, ideally as the command line shows it, in 16 hexadecimal digits."""
+        return number
+
+    def entry_key(self, key: Value) -> Value:
+        """What the column ``key`` of ``key_revisions`` has for a row with this key."""
+        return key
+
+    def indexed(self, entry_key: Value) -> Value:
+        """The part of that column that its index has."""
+        return entry_key
+
+    def groups(self, entry_key: Value) -> Sequence[Value]:
+        """What to group by, so that each key has a group of its own."""
+        return (entry_key,)
+
+    def time_of(self, revision: Value) -> Value:
+        """When a main revision was reached; NULL if it is older than the first known time."""
+        first, second = revision_times.c
+        found = select(self.time(second)).where(first <= revision).order_by(first.desc()).limit(1)
+        return found.correlate_except(revision_times).scalar_subquery()

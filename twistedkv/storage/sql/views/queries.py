@@ -1,0 +1,184 @@
+"""The query of each view. Other people's queries depend on their columns: add new ones at the end; keep the others."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Any
+
+from sqlalchemy import (
+    BigInteger,
+    Connection,
+    FromClause,
+    Select,
+    case,
+    cast,
+    delete,
+    func,
+    insert,
+    literal_column,
+    select,
+    union_all,
+)
+from sqlalchemy.exc import DBAPIError
+from twisted.logger import Logger
+
+from twistedkv.storage.backend import SUB_BITS, Bucket
+from twistedkv.storage.sql.schema import buckets, key_revisions, revisions, view_queries
+from twistedkv.storage.sql.views.expressions import Expressions, Value
+
+_change = revisions.alias("change")
+_main = _change.c.revision.bitwise_rshift(SUB_BITS)
+_size = func.length(_change.c.key) + func.length(_change.c.value)
+_compiled: dict[tuple[Expressions, str], Mapping[str, str]] = {}  # it takes longer than the rest of opening a database
+
+_log = Logger()
+
+
+def update_views(connection: Connection, sql: Expressions) -> None:
+    """Create the views, or replace those of another release, as the last step of the caller's transaction.
+
+    A failure is only logged, because the member does not need them: a table or view of another program may have the
+    same name, or the database may lack a function.
+    """
+    existing: dict[str, str] = dict(connection.execute(select(view_queries)).tuples().all())
+    for name, query in _queries(connection, sql).items():
+        if existing.get(name) == query:
+            continue
+        quoted = connection.dialect.identifier_preparer.quote_identifier(name)
+        # If this member did not create the view, it must not replace it either.
+        statements = sql.replace_view(quoted, query) if name in existing else [f"CREATE VIEW {quoted} AS {query}"]
+        try:
+            for statement in ("SAVEPOINT before_view", *statements):
+                connection.exec_driver_sql(statement)
+        except DBAPIError as error:
+            if error.connection_invalidated:
+                raise
+            with suppress(DBAPIError):  # where DDL commits, the savepoint is gone
+                connection.exec_driver_sql("ROLLBACK TO SAVEPOINT before_view")
+            reason = " ".join(str(error.orig).split())
+            _log.warn("cannot create the view {view} for other programs: {reason}", view=name, reason=reason)
+        else:
+            connection.execute(delete(view_queries).where(view_queries.c.name == name))
+            connection.execute(insert(view_queries).values(name=name, query=query))
+
+
+def _queries(connection: Connection, sql: Expressions) -> Mapping[str, str]:
+    """The text of each view's query, by the view's name."""
+    key = sql, connection.dialect.name
+    if key not in _compiled:
+        views = {
+            "keys": _keys,
+            "history": _history,
+            "leases": _leases,
+            "directory": _directory,
+            "members": _members,
+            "store": _store,
+        }
+        _compiled[key] = {
+            name: str(view(sql).compile(connection, compile_kwargs={"literal_binds": True}))
+            for name, view in views.items()
+        }
+    return _compiled[key]
+
+
+def _select(source: FromClause, **columns: Value) -> Select[Any]:
+    return select(*(value.label(name) for name, value in columns.items())).select_from(source)
+
+
+def _keys(sql: Expressions) -> Select[Any]:
+    row, change = revisions.c, _change.c
+    not_indexed = select(sql.entry_key(row.key), row.revision).where(row.revision > _last_indexed(sql))
+    entry = union_all(select(key_revisions.c["key", "revision"]), not_indexed).subquery("entry").c
+    last = func.max(entry.revision)
+    # In order of revision, so that the rows of a large table are read from the disk one after the other.
+    newest = (
+        select(entry.key, last.label("revision")).group_by(*sql.groups(entry.key)).order_by(last).subquery("newest")
+    )
+    return _select(
+        newest.join(_change, change.revision == newest.c.revision),
+        key=sql.text(change.key),
+        value=sql.text(change.value),
+        create_revision=change.create_revision,
+        mod_revision=_main,
+        version=change.version,
+        lease=_lease(sql),
+        mod_time=sql.time_of(_main),
+        size=_size,
+        raw_key=sql.indexed(newest.c.key),
+    ).where(~change.tombstone, func.length(newest.c.key) > 0)
+
+
+def _history(sql: Expressions) -> Select[Any]:
+    change = _change.c
+    return _select(
+        _change,
+        key=sql.text(change.key),
+        value=case((~change.tombstone, sql.text(change.value))),
+        revision=_main,
+        create_revision=func.nullif(change.create_revision, 0),
+        version=func.nullif(change.version, 0),
+        lease=_lease(sql),
+        deleted=change.tombstone,
+        time=sql.time_of(_main),
+        size=_size,
+        raw_key=sql.indexed(sql.entry_key(change.key)),
+    ).where(func.length(change.key) > 0)
+
+
+def _leases(sql: Expressions) -> Select[Any]:
+    table = buckets[Bucket.LEASES]
+    return _select(table, id=sql.lease_id(table.c.id), ttl=table.c.ttl)
+
+
+def _directory(sql: Expressions) -> Select[Any]:
+    table = buckets[Bucket.DIRECTORY]
+    node = table.c
+    path = func.coalesce(node.long_path, node.key)
+    return _select(
+        table,
+        key=sql.text(sql.rest(path, literal_column("2"))),
+        value=sql.text(sql.rest(node.value, func.length(node.value) - node.value_bytes)),
+        dir=node.value_bytes.is_(None),
+        created_index=node.created_index,
+        modified_index=node.modified_index,
+        expiration=sql.time(func.nullif(node.expires_ns, 0, type_=BigInteger) // 10**9),
+    ).where(path >= sql.constant(b"/1/"), path < sql.constant(b"/10"))  # the tree of the clients' keys
+
+
+def _members(sql: Expressions) -> Select[Any]:
+    table = buckets[Bucket.MEMBERS]
+    texts = {name: sql.text(table.c[name]) for name in ("name", "peer_urls", "client_urls")}
+    return _select(table, id=sql.ascii(table.c.key), **texts, is_learner=table.c.is_learner)
+
+
+def _store(sql: Expressions) -> Select[Any]:
+    meta = buckets[Bucket.META].c
+    number = select(cast(sql.ascii(meta.value), BigInteger))
+    names = "revision", "compact_revision"
+    mark = select(*(number.where(meta.key == sql.constant(name.encode())).label(name) for name in names)).subquery(
+        "mark"
+    )
+    revision, compacted = mark.c
+    return _select(
+        mark,
+        revision=revision,
+        time=sql.time_of(revision),
+        compact_revision=compacted,
+        compact_time=sql.time_of(compacted),
+    )
+
+
+def _last_indexed(sql: Expressions) -> Value:
+    """The last revision in ``key_revisions``. All later rows of ``revisions`` are missing there, and no others."""
+    latest, entry = revisions.alias("latest").c, key_revisions.c
+    key = sql.entry_key(latest.key)
+    same = select(entry.revision).where(
+        sql.indexed(entry.key) == sql.indexed(key), entry.key == key, entry.revision == latest.revision
+    )
+    found = select(latest.revision).where(latest.revision == same.scalar_subquery())
+    return func.coalesce(found.order_by(latest.revision.desc()).limit(1).scalar_subquery(), 0)
+
+
+def _lease(sql: Expressions) -> Value:
+    return case((_change.c.lease != 0, sql.lease_id(_change.c.lease)))
