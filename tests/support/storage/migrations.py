@@ -8,6 +8,7 @@ from sqlalchemy import Engine, MetaData, NullPool, create_engine, insert, inspec
 
 from tests.support.storage.databases import OnDatabase, run_python
 from twistedkv.storage.backend import BackendError, Batch, Bucket, pack
+from twistedkv.storage.columns import FIELDS
 from twistedkv.storage.contract import EVERYTHING, FROM_KEY, put, tombstone
 from twistedkv.storage.sql import schema
 from twistedkv.storage.sql.schema import VERSION, metadata, schema_version
@@ -27,6 +28,11 @@ schema.MIGRATIONS[schema.VERSION] = die
 open_backend(sys.argv[1]).open()
 """
 
+WITHOUT_FIELDS = [  # turns the tables of records into those of versions 1 to 4, once the views are gone
+    f"ALTER TABLE bucket_{bucket.value} DROP COLUMN {name}"
+    for bucket, fields in FIELDS.items()
+    for name in fields.types
+]
 NARROW_INDEX = [  # turns key_revisions into the table of versions 1 to 3
     f"ALTER TABLE key_revisions DROP COLUMN {name}" for name in ("create_revision", "version", "lease", "value_bytes")
 ]
@@ -47,6 +53,9 @@ def create_version_1(engine: Engine) -> None:
             connection.execute(text(statement))
         connection.execute(insert(schema_version).values(version=1))
         connection.execute(insert(before.tables["members"]).values(key=b"id", value=b"member"))
+        for statement in WITHOUT_FIELDS:
+            if "directory" not in statement:
+                connection.execute(text(statement.replace("bucket_", "")))
 
 
 class MigrationCases(OnDatabase):

@@ -1,4 +1,4 @@
-"""The queries in ``docs/sql.md`` have the results that their titles promise, on SQLite and PostgreSQL."""
+"""The queries in ``docs/sql.md`` have the results that their titles promise, in every database."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from twistedkv.storage.contract import put, tombstone
 PAGE = ROOT / "docs" / "sql.md"
 # A title in bold, and the block of SQL that follows.
 QUERY = re.compile(r"^\*\*([^*]+)\*\*.*?^```sql\n(.+?)^```", re.MULTILINE | re.DOTALL)
-VARIANT = re.compile(r"^-- (\w+)\n((?:[^-].*\n)+)", re.MULTILINE)  # the database, and the queries for it
+VARIANT = re.compile(r"^-- ([\w, ]+)\n((?:[^-].*\n)+)", re.MULTILINE)  # the databases, and the queries for them
 
 HOLDER, WAITER, UNUSED = 0x694D81AAAAAAAA01, 0x7, 0x694D81AAAAAAAA03
 LOCKS = {HOLDER: f"/jobs/nightly/{HOLDER:x}", WAITER: f"/jobs/nightly/{WAITER:x}"}
@@ -51,7 +51,7 @@ class PageCases(WithBackend):
         """The faster queries find the same."""
         self.backend.write(Batch(ROWS))
         (block,) = re.findall(r"^```sql\n([^`]+ raw_key [^`]+)^```", PAGE.read_text(), re.MULTILINE)
-        one, prefix = dict(VARIANT.findall(block))[self.name].splitlines()
+        one, prefix = self._variant(block).splitlines()
         self.assertEqual(self.select(one), self.select("SELECT * FROM keys WHERE key = '/config/theme'"))
         self.assertCountEqual(self.select(prefix), self.select("SELECT * FROM keys WHERE key LIKE '/config/%'"))
         self.assertEqual(len(self.select(prefix)), 3)
@@ -59,7 +59,10 @@ class PageCases(WithBackend):
     def _queries(self) -> Mapping[str, str]:
         """The query for this database by title. A block may have one for each database."""
         blocks = dict(QUERY.findall(PAGE.read_text()))
-        return {title: dict(VARIANT.findall(block)).get(self.name, block) for title, block in blocks.items()}
+        return {title: self._variant(block) for title, block in blocks.items()}
+
+    def _variant(self, block: str) -> str:
+        return next((queries for names, queries in VARIANT.findall(block) if self.name in names), block)
 
 
 def _results(now: int) -> Mapping[str, Rows]:

@@ -1,10 +1,11 @@
-"""The views show what the member has stored, on SQLite and PostgreSQL alike."""
+"""The views show what the member has stored, in every database alike."""
 
 from __future__ import annotations
 
 from random import Random
 
 from tests.support.storage.databases import WithBackend, with_unix_times
+from tests.support.storage.migrations import WITHOUT_FIELDS
 from twistedkv.state.cluster.members import MemberInfo
 from twistedkv.state.lease import GrantedLease, encode_record, record_key
 from twistedkv.state.v2.records import record_changes
@@ -13,6 +14,7 @@ from twistedkv.state.v2.watch import V2Hub
 from twistedkv.storage.backend import Batch, Bucket, RevisionRow, main_of
 from twistedkv.storage.contract import EVERYTHING, FROM_KEY, put, tombstone
 from twistedkv.storage.memory import MemoryBackend
+from twistedkv.storage.sql import schema
 
 # Bytes at the limits of what UTF-8 allows in each position.
 EDGES = bytes.fromhex("00 01 41 5c 7f 80 8f 90 9f a0 bf c0 c1 c2 df e0 e1 ec ed ee ef f0 f1 f3 f4 f5 f8 fc ff")
@@ -39,6 +41,7 @@ class ViewCases(WithBackend):
         strings |= {"".join(random.choices(CHARACTERS, k=4)).encode() for _ in range(1_000)}
         strings |= {random.randbytes(8) for _ in range(1_000)}
         strings |= {"köln".encode() * 10_000, "köln".encode() * 10_000 + b"\xff", bytes(range(1, 256)), b"\\x00"}
+        strings |= {b"\xed\xa0\x80", b"\xed\xbf\xbf", "\ud7ffn\u06b0".encode(), "\u036e".encode()}
         values = sorted(strings)
         self.backend.write(Batch([put(main, b"key", value) for main, value in enumerate(values, 2)]))
         found = self.select("SELECT value FROM history ORDER BY revision")
@@ -100,6 +103,13 @@ class ViewCases(WithBackend):
             self.assertEqual([each for (each,) in found], wanted)
         self.assertEqual(with_unix_times(self.select("SELECT * FROM store")), [(7, 1_000_000_060, None, None)])
 
+    def test_distant_times(self) -> None:
+        """A second may have any number of revisions, and may be after 2038."""
+        mains = [2, *(8**power for power in range(1, 9))]
+        self.backend.write(Batch([put(main, b"key") for main in mains]))
+        self.set_times({1: 1, 2: 2**32, mains[-1] + 1: 2**32 + 1})
+        self.assertEqual(with_unix_times(self.select("SELECT time FROM history")), [(2**32,)] * len(mains))
+
     def test_leases(self) -> None:
         """All possible ids and TTLs are decoded, and have the same form as in the other views."""
         ids = [1, 127, 128, 2**31, 2**56 - 1, 2**56, 2**63 - 1, -1, -(2**63)]
@@ -150,6 +160,45 @@ class ViewCases(WithBackend):
                 ("1", None, "http://c:1", None, True),
             ],
         )
+
+    def test_changed_records(self) -> None:
+        """The columns follow a record that is replaced, also by one that is damaged."""
+        for record, ttl in (
+            (encode_record(GrantedLease(1, 5)), 5),
+            (encode_record(GrantedLease(1, 6)), 6),
+            (b"\xff", None),
+        ):
+            self.backend.write(Batch(records={(Bucket.LEASES, record_key(1)): record}))
+            self.assertEqual(self.select("SELECT ttl FROM leases"), [(ttl,)])
+
+    def test_exact_comparison(self) -> None:
+        """A condition on a key tells capitals and trailing spaces apart."""
+        self.backend.write(Batch([put(2, b"a"), put(3, b"A"), put(4, b"a ")]))
+        self.assertEqual(self.select("SELECT mod_revision FROM keys WHERE key = 'a'"), [(2,)])
+
+    def test_earlier_schemas(self) -> None:
+        """A migration fills the columns of all records, a few at a time, and leaves the records as they are."""
+        self.patch(schema, "MIGRATED_RECORDS", 2)
+        store = V2Store(V2Hub())
+        store.create("/1/sub/" + "n" * 2_000, False, "value", 10**18)
+        batch = Batch(records={(Bucket.LEASES, record_key(n)): encode_record(GrantedLease(n, n)) for n in range(1, 6)})
+        batch.records[Bucket.MEMBERS, b"1"] = MemberInfo(1, ("http://a:1",), "a").to_json()
+        record_changes(store, lambda bucket, key, value: batch.records.update({(bucket, key): value}))
+        self.backend.write(batch)
+
+        def content() -> list[object]:
+            views = [self.select(f"SELECT * FROM {view} ORDER BY 1") for view in ("leases", "directory", "members")]
+            return [*views, *map(self.backend.records, Bucket)]
+
+        wanted = content()
+        views = [f"DROP VIEW {name}" for (name,) in self.select("SELECT name FROM view_queries")]
+        renames = [f"ALTER TABLE bucket_{bucket.value} RENAME TO {bucket.value}" for bucket in Bucket]
+        for version, statements in {4: [], 3: [], 2: renames}.items():
+            self.backend.close()
+            self.execute(*views, "DELETE FROM view_queries", *WITHOUT_FIELDS, *statements)
+            self.execute(f"UPDATE schema_version SET version = {version}")
+            self.backend.open()
+            self.assertEqual(content(), wanted)
 
     def test_maintenance(self) -> None:
         """The views are there after a replacement and a defragmentation, and do not count towards the size."""

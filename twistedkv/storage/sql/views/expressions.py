@@ -7,6 +7,7 @@ from typing import Any, TypeAlias
 
 from sqlalchemy import ColumnElement, Text, cast, func, literal_column, select
 
+from twistedkv.storage.backend import SUB_BITS
 from twistedkv.storage.sql.schema import revision_times
 
 Value: TypeAlias = ColumnElement[Any]
@@ -58,8 +59,16 @@ class Expressions:
         """What to group by, so that each key has a group of its own."""
         return (entry_key,)
 
+    def bound(self, subquery: Value) -> Value:
+        """The result of a subquery, such that the database can begin to read an index there."""
+        return subquery
+
     def time_of(self, revision: Value) -> Value:
         """When a main revision was reached; NULL if it is older than the first known time."""
         first, second = revision_times.c
         found = select(self.time(second)).where(first <= revision).order_by(first.desc()).limit(1)
         return found.correlate_except(revision_times).scalar_subquery()
+
+    def time_of_row(self, revision: Value) -> Value:
+        """The same for the packed revision of a row. It is asked for each row, so it must use an index."""
+        return self.time_of(revision.bitwise_rshift(SUB_BITS))

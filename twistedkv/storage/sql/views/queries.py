@@ -88,7 +88,7 @@ def _select(source: FromClause, **columns: Value) -> Select[Any]:
 
 def _keys(sql: Expressions) -> Select[Any]:
     row, change = revisions.c, _change.c
-    not_indexed = select(sql.entry_key(row.key), row.revision).where(row.revision > _last_indexed(sql))
+    not_indexed = select(sql.entry_key(row.key), row.revision).where(row.revision > sql.bound(_last_indexed(sql)))
     entry = union_all(select(key_revisions.c["key", "revision"]), not_indexed).subquery("entry").c
     last = func.max(entry.revision)
     # In order of revision, so that the rows of a large table are read from the disk one after the other.
@@ -103,7 +103,7 @@ def _keys(sql: Expressions) -> Select[Any]:
         mod_revision=_main,
         version=change.version,
         lease=_lease(sql),
-        mod_time=sql.time_of(_main),
+        mod_time=sql.time_of_row(change.revision),
         size=_size,
         raw_key=sql.indexed(newest.c.key),
     ).where(~change.tombstone, func.length(newest.c.key) > 0)
@@ -120,7 +120,7 @@ def _history(sql: Expressions) -> Select[Any]:
         version=func.nullif(change.version, 0),
         lease=_lease(sql),
         deleted=change.tombstone,
-        time=sql.time_of(_main),
+        time=sql.time_of_row(change.revision),
         size=_size,
         raw_key=sql.indexed(sql.entry_key(change.key)),
     ).where(func.length(change.key) > 0)

@@ -1,0 +1,73 @@
+"""MySQL's and MariaDB's parts of the views."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from sqlalchemy import case, func, literal_column, select
+from sqlalchemy.dialects.mysql import dialect
+
+from twistedkv.storage.backend import SUB_BITS
+from twistedkv.storage.sql.schema import HEAD_BYTES, revision_times, revisions
+from twistedkv.storage.sql.views.expressions import Expressions, Value
+
+# Otherwise 'a' would equal 'A' and 'a '. Each server has its own name for this, and skips the other's comment.
+_EXACT = "/*M! COLLATE utf8mb4_nopad_bin */ /*!80017 COLLATE utf8mb4_0900_bin */"
+_SURROGATE = "_latin1 x'ed5ba02dbf5d' COLLATE latin1_bin"  # the pattern \xed[\xa0-\xbf]
+_WINDOWS = [16**power for power in range(1, 6)]  # in revisions; see time_of_row()
+
+
+class MySQLExpressions(Expressions):
+    """They do not depend on the character set, the time zone or other settings of the reader's session."""
+
+    def replace_view(self, name: str, query: str) -> Sequence[str]:
+        return (f"CREATE OR REPLACE VIEW {name} AS {query}",)
+
+    def text(self, data: Value) -> Value:
+        raw = _sql(data)
+        text = f"CONVERT({raw} USING utf8mb4)"  # invalid bytes do not survive this, except for surrogates in MariaDB
+        is_text = (
+            f"instr({raw}, x'00') = 0 AND CAST({text} AS BINARY) = {raw}"
+            f" AND (instr({raw}, x'ed') = 0 OR CONVERT({raw} USING latin1) NOT REGEXP {_SURROGATE})"
+        )
+        digits = f"CONVERT(concat(x'5c78', lower(hex({raw}))) USING utf8mb4)"
+        return literal_column(f"if({is_text}, {text}, {digits}) {_EXACT}")
+
+    def ascii(self, data: Value) -> Value:
+        return literal_column(f"CONVERT({_sql(data)} USING utf8mb4) {_EXACT}")
+
+    def time(self, seconds: Value) -> Value:
+        # from_unixtime() is in the session's time zone, and may end in 2038.
+        return func.timestampadd(literal_column("SECOND"), seconds, literal_column("TIMESTAMP '1970-01-01 00:00:00'"))
+
+    def lease_id(self, number: Value) -> Value:
+        return self.ascii(func.lpad(func.lower(func.hex(number)), 16, "0"))
+
+    def entry_key(self, key: Value) -> Value:
+        hashed = func.concat(func.left(key, HEAD_BYTES), func.unhex(func.sha2(key, 256)))
+        return func.left(case((func.length(key) <= HEAD_BYTES, key), else_=hashed), HEAD_BYTES + 32)  # so, no BLOB
+
+    def groups(self, entry_key: Value) -> Sequence[Value]:
+        return entry_key, func.right(entry_key, 64)  # the server may sort by the first 1,024 bytes only
+
+    def bound(self, subquery: Value) -> Value:
+        return select(subquery.label("revision")).subquery("bound").c.revision  # otherwise MariaDB reads all rows
+
+    def time_of_row(self, revision: Value) -> Value:
+        # These servers use another row's value as a bound in an index only in a join, and then cannot read backwards.
+        # So look at ever more revisions before this one. Later times have higher seconds.
+        row, (first, second) = revisions.alias("timed"), revision_times.c
+        main = row.c.revision.op("DIV", precedence=8)(1 << SUB_BITS)  # the result of >> has no sign
+        latest = (
+            select(func.max(second))
+            .prefix_with("STRAIGHT_JOIN")
+            .select_from(row.join(revision_times, first <= main))
+            .with_hint(revision_times, "FORCE INDEX (PRIMARY)")
+            .where(row.c.revision == revision)
+        )
+        tries = *(latest.where(first > main - window) for window in _WINDOWS), latest
+        return self.time(func.coalesce(*(each.scalar_subquery() for each in tries)))
+
+
+def _sql(value: Value) -> str:
+    return str(value.compile(dialect=dialect(), compile_kwargs={"literal_binds": True}))
