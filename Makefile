@@ -57,6 +57,9 @@ test-system: .venv/.dev helm ## Test real processes and the manual's examples. N
 test-postgresql: .venv/.dev helm ## Test with PostgreSQL and PgBouncer.
 	$(TIER) tests.postgresql
 
+test-mysql: .venv/.dev ## Test with MariaDB, or with the mysqld that TWISTEDKV_MYSQLD names.
+	$(TRIAL) -j 2 tests.mysql
+
 test-console: .venv/.dev ## Test the console in Chromium.
 	$(TIER) tests.console
 

@@ -20,6 +20,7 @@ from twistedkv.app.data.directory import DATABASE_NAME
 from twistedkv.privatefiles import replace_file
 from twistedkv.storage.backend import Backend, BackendError
 from twistedkv.storage.interfaces import IStoragePlugin
+from twistedkv.storage.mysql import url as mysqlurl
 from twistedkv.storage.postgresql import url as postgresqlurl
 
 RECORD_NAME: Final = f"{DATABASE_NAME}.url"  # earlier versions ignore files whose name begins like the database's
@@ -27,12 +28,14 @@ RECORD_NAME: Final = f"{DATABASE_NAME}.url"  # earlier versions ignore files who
 _GROUP: Final = "twistedkv.storage"
 _BUILT_IN: Final = (
     EntryPoint("memory", "twistedkv.plugins.memory:memory", _GROUP),
+    *(EntryPoint(scheme, "twistedkv.plugins.mysql:mysql", _GROUP) for scheme in mysqlurl.SCHEMES),
     *(EntryPoint(scheme, "twistedkv.plugins.postgresql:postgresql", _GROUP) for scheme in postgresqlurl.SCHEMES),
     EntryPoint("sqlite", "twistedkv.plugins.sqlite:sqlite", _GROUP),
 )
 # Our scheme for each scheme that other programs use, without the part from a plus sign on.
 _FOREIGN_SCHEMES: Final = {
     **dict.fromkeys(("pg", "pgsql", "postgres", "postgresql", "psql"), "postgresql"),
+    **dict.fromkeys(("maria", "mariadb", "mysql"), "mysql"),
     **dict.fromkeys(("file", "sqlite", "sqlite3"), "sqlite"),
 }
 _DATA_DIR: Final = "<data-dir>"  # in the record, so that the directory can be moved
@@ -115,9 +118,11 @@ def _examples() -> str:
 def without_password(url: str) -> str:
     """Reduce a storage URL to what selects the database, for messages."""
     scheme = url.partition(":")[0]
-    if scheme.lower() not in postgresqlurl.SCHEMES:
+    if scheme.lower() not in (*postgresqlurl.SCHEMES, *mysqlurl.SCHEMES):
         return _without_login(url)
     try:
+        if scheme.lower() in mysqlurl.SCHEMES:
+            return mysqlurl.parse(url).shown(with_user=False)
         parts = postgresqlurl.parse(url)
     except ValueError:
         return f"{scheme}:…"  # any part of it may be the password
@@ -145,6 +150,9 @@ def shown_storage(url: str) -> tuple[str, bool]:
     if storage_place(url).startswith("sqlite:"):
         return storage_place(url), True
     scheme = url.partition(":")[0]
+    if scheme.lower() in mysqlurl.SCHEMES:
+        location = mysqlurl.parse(url)
+        return location.shown(with_tls=True), not location.password
     if scheme.lower() in postgresqlurl.SCHEMES:
         parts = postgresqlurl.parse(url)
         base, query = _joined(scheme, parts.user, parts.place, []), parts.query

@@ -98,7 +98,7 @@ class Dialect(ABC):
         return engine
 
     paramstyle: str
-    connect_args: dict[str, Any]
+    connect_args: dict[str, Any] = {}
     extra = ""  # the extra of twistedkv that installs the driver; empty if the standard library has it
     is_remote = False  # whether a server has the database, which may lose what was written while the member runs
     max_key_bytes = 1 << 30  # of a record; longer ones cannot be in an index

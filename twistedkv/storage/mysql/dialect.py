@@ -1,0 +1,299 @@
+"""The :class:`~twistedkv.storage.sql.dialect.Dialect` of MySQL and MariaDB, on one server or in a Galera cluster."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from hashlib import sha256
+from threading import Lock
+from time import monotonic
+from typing import TYPE_CHECKING, Any
+from uuid import uuid4
+from weakref import WeakSet
+
+from sqlalchemy import URL, Column, ColumnElement, Connection, Engine, Integer, LargeBinary, Table, Text, event, func
+from sqlalchemy.dialects.mysql import LONGBLOB, VARBINARY, VARCHAR
+from sqlalchemy.exc import DBAPIError, InterfaceError, SQLAlchemyError
+from sqlalchemy.types import TypeEngine
+from twisted.logger import Logger
+
+from twistedkv.storage.backend import BackendError, DatabaseInUseError, DatabaseUnavailableError, Size
+from twistedkv.storage.mysql import advice
+from twistedkv.storage.mysql.url import MySQLURL
+from twistedkv.storage.sql.dialect import IN_USE, Dialect, constant
+from twistedkv.storage.sql.schema import HEAD_BYTES, STATE, key_revisions, metadata
+
+if TYPE_CHECKING:
+    from twistedkv.storage.mysql.driver import Session
+    from twistedkv.storage.mysql.owner import Owner
+
+STATE_LOCK = "state"  # see lock_name()
+LOCK_WAIT_S = 20.0  # longer than a lost member keeps its lock or its row
+LOCK_INTERVAL_S = 0.1  # between attempts
+RECONNECT_WAIT_S = 2.0  # a running member has to end soon if another process has taken over
+TABLE_WAIT_S = 5  # for a table or a row that another session has locked
+STATE_SILENCE_S = 10  # after which the server ends the session of a running member, and so frees its lock
+PATIENT_S = 86_400  # the same for all other sessions
+MEASURE_BYTES = 1 << 20  # the size is measured again after statements of this length, or of 2 % of the size
+FRAGMENT_BYTES = 1 << 20  # Galera sends a snapshot to the other nodes in such parts, because transactions are limited
+
+_SESSION = (
+    "SET SESSION sql_mode = 'STRICT_ALL_TABLES,NO_ENGINE_SUBSTITUTION', sql_safe_updates = 0, sql_big_selects = 1,"
+    " sql_select_limit = 18446744073709551615, completion_type = 0, time_zone = '+00:00',"
+    f" max_sort_length = 4096, wait_timeout = {PATIENT_S},"  # by default, only 1,024 bytes of a key are sorted
+    f" lock_wait_timeout = {TABLE_WAIT_S}, innodb_lock_wait_timeout = {TABLE_WAIT_S}"
+)
+_MARIADB = (
+    ", max_statement_time = 0, idle_transaction_timeout = 0, idle_write_transaction_timeout = 0,"
+    " idle_readonly_transaction_timeout = 0, use_stat_tables = NEVER"  # with those, ANALYZE would read all rows
+)
+_MYSQL = ", max_execution_time = 0, information_schema_stats_expiry = 0"
+_GALERA = ", wsrep_sync_wait = 7, wsrep_dirty_reads = OFF"  # otherwise a node answers before it has all commits
+_TABLES = "FROM information_schema.tables WHERE table_schema = DATABASE() AND table_type = 'BASE TABLE'"
+
+_log = Logger()
+
+
+class MySQL(Dialect):
+    """The first server in the URL that accepts writes, through PyMySQL.
+
+    An index can have 3,072 bytes, so ``key_revisions`` has the head and a hash in place of a long key.
+
+    Args:
+        location: the database.
+        lock_wait_s: how long to wait for the lock, which the old session of a killed member may still hold.
+    """
+
+    paramstyle = "format"
+    extra = "mysql"
+    driver = "pymysql"
+    is_remote = True
+    has_transactional_ddl = False
+    max_key_bytes = 2000
+    head_bytes = HEAD_BYTES
+    or_replace = "ON DUPLICATE KEY UPDATE value = VALUES(value)"
+
+    def __init__(self, location: MySQLURL, lock_wait_s: float = LOCK_WAIT_S) -> None:
+        super().__init__(URL.create("mysql+pymysql"))  # which also recognizes MariaDB
+        self.display_url = location.shown()
+        self.location = location
+        self.is_galera = False  # known after the first connection
+        self._lock_wait_s = lock_wait_s
+        self._servers = list(location.servers)  # the one that answered last comes first
+        self._sessions: WeakSet[Session] = WeakSet()
+        self._sessions_lock = Lock()
+        self._process = uuid4().hex
+        self._owner: Owner | None = None
+        self._had_lock = False
+        self._warned: set[str] = set()
+        self._ends_if_silent = False
+        self._size_bytes = 0
+        self._measure_at = 0  # of the session's sent_bytes
+        self._to_defragment: list[Table] = []
+
+    def engine(self) -> Engine:
+        self._had_lock = False
+        engine = super().engine()
+        event.listen(engine, "engine_disposed", lambda _: self._release())
+        return engine
+
+    def engine_with(
+        self, on_connect: Callable[[Any], None], url: URL | None = None, connect_args: dict[str, Any] | None = None
+    ) -> Engine:
+        engine = super().engine_with(on_connect, url, connect_args)
+        event.listen(engine, "do_connect", lambda _dialect, _record, _arguments, options: self._for_engine(**options))
+        return engine
+
+    def reading_engine(self) -> Engine:
+        return self.engine_with(lambda _: None, connect_args={"writes": False})  # so this may be a replica
+
+    def _for_engine(self, writes: bool = True, client_flag: int = 0, **_: object) -> Session:
+        session = self.connect(writes, client_flag)
+        with self._sessions_lock:
+            if not self._interrupted.is_set():
+                self._sessions.add(session)
+                return session
+        session.close()
+        raise DatabaseUnavailableError(f"{self.display_url}: connection refused, because this member is stopping")
+
+    def connect(self, writes: bool = True, client_flag: int = 0) -> Session:
+        """Open a session without a lock. If no server is suitable, raises the most telling of the driver's errors.
+
+        Raises:
+            BackendError: the server's version or settings do not allow safe writes.
+        """
+        from twistedkv.storage.mysql.driver import Error, Session  # needs the driver
+
+        errors = []
+        for server in (servers := self._servers):
+            if errors and self._interrupted.is_set():
+                break
+            session = Session(self.location, *server, client_flag)
+            try:
+                session.start()
+                self._configure(session, writes)
+            except BaseException as error:
+                session.close()
+                if not isinstance(error, Error):
+                    raise
+                errors.append(error)
+            else:
+                self._servers = [server, *(other for other in servers if other != server)]
+                return session
+        raise min(errors, key=lambda error: advice.number_of(error) in (2003, 2013))
+
+    def _configure(self, session: Session, writes: bool) -> None:
+        from twistedkv.storage.mysql.driver import OperationalError
+
+        settings = dict(session.execute("SHOW GLOBAL VARIABLES WHERE variable_name IN %s", advice.SETTINGS))
+        session.settings, is_galera = settings, advice.is_galera(settings)
+        if writes:
+            if settings.get("read_only", "OFF") != "OFF":
+                raise OperationalError(1290, "the server is read-only")
+            for reason in advice.refusals(settings):
+                raise BackendError(f"{self.display_url}: {reason}")
+            for risk in sorted(set(advice.risks(settings)) - self._warned):
+                self._warned.add(risk)
+                _log.warn("{database}: {risk}", database=self.display_url, risk=risk)
+        session.execute(_SESSION + (_MARIADB if "MariaDB" in settings["version"] else _MYSQL) + _GALERA * is_galera)
+        session.execute("SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED")
+        if is_galera:
+            if session.execute("SHOW STATUS LIKE 'wsrep_ready'")[0][1] != "ON":
+                raise OperationalError(1047, "the server is not ready")
+            self.is_galera = True
+
+    def interrupt(self) -> None:
+        """Also end all connections, even those whose server does not answer, and allow no new ones."""
+        with self._sessions_lock:
+            super().interrupt()
+            for session in self._sessions:
+                session.abort()
+
+    def lock_name(self, purpose: str) -> str:
+        """A name for ``GET_LOCK``, whose names are valid for the whole server and have at most 64 characters."""
+        return f"twistedkv {purpose} {sha256(self.location.database.lower().encode()).hexdigest()}"[:64]
+
+    def on_connect(self, connection: Session) -> None:
+        wait_s = min(self._lock_wait_s, RECONNECT_WAIT_S) if self._had_lock else self._lock_wait_s
+        if self.is_galera:
+            from twistedkv.storage.mysql.owner import Owner  # needs the driver
+
+            owner = self._owner = self._owner or Owner(self.connect)
+            is_mine = self._wait_for(lambda: owner.claim(connection), wait_s)
+        else:
+            self._end_lost_session(connection)
+            is_mine = self.begin_session(connection, STATE_LOCK, wait_s)
+        if not is_mine:
+            reason = "another session has the lock of this member" if self._had_lock else IN_USE
+            raise DatabaseInUseError(f"{self.display_url}: {reason}")
+        self._had_lock, self._ends_if_silent, self._measure_at = True, False, 0
+        unsafe = f"SELECT table_name {_TABLES} AND engine <> 'InnoDB' AND table_name IN %s"
+        if names := connection.execute(unsafe, list(metadata.tables)):
+            statements = "; ".join(f"ALTER TABLE {name} ENGINE = InnoDB" for (name,) in names)
+            raise BackendError(f"{self.display_url}: tables without transactions can lose writes; run {statements}")
+
+    def begin_session(self, connection: Session, lock: str, wait_s: float) -> bool:
+        """Acquire the lock for this purpose, until the session ends. Returns whether that succeeded in time."""
+        name = self.lock_name(lock)
+        return self._wait_for(lambda: connection.execute("SELECT GET_LOCK(%s, 0)", name) == [(1,)], wait_s)
+
+    def _end_lost_session(self, session: Session) -> None:
+        """End this process's previous session, if the server has not noticed its loss. A second lock identifies it."""
+        name = self.lock_name(self._process)
+        ((previous,),) = session.execute("SELECT IS_USED_LOCK(%s)", name)
+        if previous:
+            with suppress(session.Error):  # it has just ended
+                session.execute("KILL %s", previous)
+        session.execute("SELECT GET_LOCK(%s, %s)", name, RECONNECT_WAIT_S)
+
+    def _wait_for(self, attempt: Callable[[], bool], wait_s: float) -> bool:
+        """Repeat ``attempt`` until it succeeds, the time is over, or :meth:`interrupt` is called."""
+        end_s, attempts = monotonic() + wait_s, 0
+        while not attempt():
+            if monotonic() >= end_s or self._interrupted.wait(LOCK_INTERVAL_S):
+                return False
+            if (attempts := attempts + 1) == 2:
+                _log.info("{database}: waiting for another session to release its lock", database=self.display_url)
+        return True
+
+    def _release(self) -> None:
+        owner, self._owner = self._owner, None
+        if owner is not None:
+            owner.release()
+
+    def begin_reading(self, connection: Connection, tables: Sequence[str]) -> None:
+        connection.exec_driver_sql("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ")
+        connection.exec_driver_sql("START TRANSACTION WITH CONSISTENT SNAPSHOT, READ ONLY")
+        for table in tables:  # otherwise a defragmentation could rebuild it, and this transaction would fail
+            connection.exec_driver_sql(f"SELECT 1 FROM `{table}` LIMIT 1").all()
+
+    def column_type(self, column: Column[Any]) -> TypeEngine[Any]:
+        if isinstance(column.type, LargeBinary):
+            key_bytes = HEAD_BYTES + sha256().digest_size if column.table.name == key_revisions.name else None
+            return VARBINARY(key_bytes or self.max_key_bytes) if column.primary_key else LONGBLOB()
+        return VARCHAR(64) if isinstance(column.type, Text) and column.primary_key else column.type
+
+    def adapt(self, table: Table) -> None:
+        table.dialect_kwargs.update(mysql_engine="InnoDB", mysql_row_format="DYNAMIC", mysql_charset="utf8mb4")
+        if not table.primary_key.columns:  # Galera and many cloud services require one
+            table.append_column(Column("id", Integer, primary_key=True))
+
+    def indexed(self, key: ColumnElement[bytes]) -> ColumnElement[bytes]:
+        hashed = func.concat(func.left(key, constant(HEAD_BYTES)), func.unhex(func.sha2(key, constant(256))))
+        return func.if_(func.length(key) <= constant(HEAD_BYTES), key, hashed, type_=LargeBinary)
+
+    @contextmanager
+    def replacing(self, connection: Connection) -> Iterator[None]:
+        # The new rows come from a file, which may be slow to read.
+        connection.exec_driver_sql(f"SET SESSION wait_timeout = {PATIENT_S}")
+        self._ends_if_silent, self._measure_at = False, 0
+        if self.is_galera:
+            connection.exec_driver_sql(
+                f"SET SESSION wsrep_trx_fragment_unit = 'bytes', wsrep_trx_fragment_size = {FRAGMENT_BYTES}"
+            )
+        try:
+            yield
+        finally:
+            if self.is_galera:
+                with suppress(SQLAlchemyError):  # a new connection has the default anyway
+                    connection.rollback()
+                    connection.exec_driver_sql("SET SESSION wsrep_trx_fragment_size = 0")
+
+    def stored_bytes(self, connection: Connection) -> int:
+        query = f"SELECT SUM(data_length + index_length) {_TABLES} AND table_name IN %s"
+        return int(connection.exec_driver_sql(query, ([table.name for table in STATE],)).scalar() or 0)
+
+    def size(self, connection: Connection) -> Size:
+        # A running member asks every second. The server has no other way to notice soon that its machine is gone.
+        session: Any = connection.connection.driver_connection
+        connection.exec_driver_sql("DO 0" if self._ends_if_silent else f"SET SESSION wait_timeout = {STATE_SILENCE_S}")
+        self._ends_if_silent = True
+        if session.sent_bytes >= self._measure_at:  # without ANALYZE, which reads a few pages, the numbers are old
+            connection.exec_driver_sql(f"ANALYZE LOCAL TABLE {', '.join(table.name for table in STATE)}").all()
+            self._size_bytes = self.stored_bytes(connection)
+            self._measure_at = session.sent_bytes + max(MEASURE_BYTES, self._size_bytes // 50)
+        return Size(self._size_bytes, self._size_bytes)
+
+    def defragment(self, connection: Connection) -> bool:
+        *rest, table = self._to_defragment or STATE
+        self._to_defragment, self._measure_at = [], 0
+        for *_, kind, message in connection.exec_driver_sql(f"OPTIMIZE TABLE {table.name}").all():
+            if kind.lower() == "error":
+                raise BackendError(
+                    f"{self.display_url}: cannot defragment table {table.name}: {message}; end the transactions of "
+                    "other sessions, check the room on the server's disk, and try again"
+                )
+        self._to_defragment = rest
+        return not rest
+
+    def is_outage(self, error: Exception) -> bool:
+        number = advice.number_of(error.orig if isinstance(error, DBAPIError) else error)
+        return number in advice.OUTAGES or isinstance(error, InterfaceError)
+
+    def _reason(self, cause: BaseException) -> str:
+        if not (number := advice.number_of(cause)):
+            return super()._reason(cause)
+        reason = " ".join(str(cause.args[-1]).split())
+        names = {"user": f"'{self.location.user}'", "database": f"`{self.location.database}`"}
+        text = advice.advice_for(number, reason).format(**names)
+        return f"{reason} (error {number}){text and '; '}{text}"

@@ -1,0 +1,88 @@
+"""Who owns a database in a Galera cluster, where a lock only holds on one node: a row with a heartbeat.
+
+The owner counts up in the row. Another process takes the row if the count has stood still for a while by its own clock,
+so the clocks need not agree. Of two changes of the row on different nodes, Galera commits only one. An owner that was
+merely slow cannot write afterwards, because of the mark of :mod:`twistedkv.storage.sql.commits`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import closing, suppress
+from threading import Event, Thread
+from time import monotonic
+from uuid import uuid4
+
+from twistedkv.storage.backend import BackendError
+from twistedkv.storage.mysql.advice import number_of
+from twistedkv.storage.mysql.driver import CONNECT_S, Error, Session
+
+BEAT_S = 1.0
+SILENCE_S = 15.0  # longer than a cluster stands still when it has lost a node
+_CONFLICT, _NO_TABLE = 1213, 1146
+_CREATE = (
+    "CREATE TABLE IF NOT EXISTS member_owner"
+    " (id INT PRIMARY KEY, process VARCHAR(32) NOT NULL, beat BIGINT NOT NULL) ENGINE = InnoDB"
+)
+_CHANGE = "UPDATE member_owner SET process = %s, beat = beat + 1 WHERE id = 1 AND process = %s"
+
+
+class Owner:
+    """One process's claim to the row.
+
+    Args:
+        connect: opens a session for the heartbeat, which must go on during a long transaction of the member.
+    """
+
+    def __init__(self, connect: Callable[[], Session]) -> None:
+        self._connect = connect
+        self._process = uuid4().hex
+        self._seen: tuple[object, float] = (None, 0.0)  # another owner's row, and since when it has been the same
+        self._released = Event()
+        self._heart = Thread(target=self._beat, name="heartbeat", daemon=True)
+
+    def claim(self, session: Session) -> bool:
+        """Try once to get the row, or to keep it. Returns whether this process has it."""
+        try:
+            is_mine = self._claim(session)
+        except Error as error:
+            if number_of(error) == _NO_TABLE:
+                session.execute(_CREATE)  # only now, because it stops the whole cluster for a moment
+                return self.claim(session)
+            if number_of(error) != _CONFLICT:
+                raise
+            return False
+        if is_mine and self._heart.ident is None:
+            self._heart.start()
+        return is_mine
+
+    def release(self) -> None:
+        """Stop the heartbeat and free the row, if the cluster answers soon."""
+        self._released.set()
+        if self._heart.is_alive():
+            self._heart.join(CONNECT_S)
+
+    def _claim(self, session: Session) -> bool:
+        rows = session.execute("SELECT process, beat FROM member_owner WHERE id = 1")
+        if not rows:
+            session.execute("INSERT IGNORE INTO member_owner VALUES (1, %s, 0)", self._process)
+            return self._claim(session)
+        ((process, beat),) = rows
+        if process == self._process:
+            return True
+        if rows != self._seen[0]:
+            self._seen = rows, monotonic()
+        if process and monotonic() - self._seen[1] < SILENCE_S:
+            return False
+        session.execute(f"{_CHANGE} AND beat = %s", self._process, process, beat)
+        return bool(session.affected_rows())
+
+    def _beat(self) -> None:
+        while True:
+            with suppress(Error, BackendError), closing(self._connect()) as session:
+                session.limit_answers(CONNECT_S)
+                while not self._released.wait(BEAT_S):
+                    session.execute(_CHANGE, self._process, self._process)
+                session.execute(_CHANGE, "", self._process)
+            if self._released.wait(BEAT_S / 4):
+                return

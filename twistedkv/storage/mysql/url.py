@@ -1,0 +1,93 @@
+"""Reads the URL of a MySQL database without the driver, which is optional.
+
+kine's spelling is accepted, too: https://github.com/go-sql-driver/mysql#dsn-data-source-name. As there, a password
+before ``tcp(…)`` or ``unix(…)`` is not percent-encoded. No error message contains a part of the URL.
+"""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass, field
+from typing import Final
+from urllib.parse import quote, unquote
+
+SCHEMES: Final = ("mysql", "mariadb", "mysql+pymysql", "mariadb+pymysql")
+PORT: Final = 3306
+SSL_MODES: Final = ("disabled", "preferred", "required", "verify_ca", "verify_identity")  # as in the program mysql
+
+_REST: Final = r"/(?P<database>[^/?@]+)(\?(?P<query>[^@]*))?"
+_LOGIN: Final = r"((?P<user>[^:/]*)(:(?P<password>.*))?@)?"
+_KINE: Final = re.compile(rf"{_LOGIN}(tcp\((?P<servers>[^()@]*)\)|unix\((?P<socket>/[^()]+)\)){_REST}", re.DOTALL)
+_USUAL: Final = re.compile(rf"{_LOGIN}(?P<servers>[^/?@()]*){_REST}", re.DOTALL)
+_SERVER: Final = re.compile(r"(\[(?P<address>[\w:.%]+)\]|(?P<name>[\w.-]*))(:(?P<port>[0-9]{1,5}))?")
+_KINE_TLS: Final = {"true": "verify_identity", "false": "disabled", "skip-verify": "required", "preferred": "preferred"}
+_PARAMETERS: Final = ("ssl-mode", "ssl-ca", "ssl-cert", "ssl-key", "unix-socket")
+_IGNORED: Final = ("charset", "collation", "interpolateparams", "loc", "multistatements", "parsetime")  # of no effect
+
+
+@dataclass(frozen=True)
+class MySQLURL:
+    """A URL in parts, decoded."""
+
+    user: str
+    password: str = field(repr=False)
+    servers: tuple[tuple[str, int], ...]  # hosts and ports; a socket has its path and 0
+    database: str
+    tls: dict[str, str]  # ssl-mode, and those of ssl-ca, ssl-cert and ssl-key that are given
+
+    def shown(self, with_user: bool = True, with_tls: bool = False) -> str:
+        """A valid URL for the same database, without the password."""
+        (path, port), *_ = self.servers
+        hosts = ",".join(f"[{host}]:{port}" if ":" in host else f"{host}:{port}" for host, port in self.servers)
+        user = f"{quote(self.user, safe='')}@" if with_user and self.user else ""
+        query = {} if port else {"unix-socket": path}
+        query |= self.tls if with_tls and self.tls != {"ssl-mode": "preferred"} else {}
+        parameters = "&".join(f"{name}={quote(value)}" for name, value in query.items())
+        return f"mysql://{user}{hosts if port else ''}/{quote(self.database, safe='')}{parameters and '?'}{parameters}"
+
+
+def parse(url: str) -> MySQLURL:
+    """Split a URL, whatever its scheme is.
+
+    Raises:
+        ValueError: the URL is invalid.
+    """
+    rest = url.partition(":")[2]
+    found = _KINE.fullmatch(rest, 2) or _USUAL.fullmatch(rest, 2)
+    if not (found and rest.startswith("//")):
+        raise ValueError("it must name a server and a database")
+    parts = found.groupdict("")
+    user, password = (parts[name] if found.re is _KINE else unquote(parts[name]) for name in ("user", "password"))
+    tls = _parameters(parts["query"])
+    socket = tls.pop("unix-socket", parts.get("socket"))
+    servers = ((socket, 0),) if socket else tuple(map(_server, parts["servers"].split(",")))
+    return MySQLURL(user, password, servers, unquote(parts["database"]), tls)
+
+
+def _server(text: str) -> tuple[str, int]:
+    found = _SERVER.fullmatch(text)
+    if not (found and 0 < (port := int(found["port"] or PORT)) < 1 << 16):
+        raise ValueError("each server must be a host, or a host with a port from 1 to 65535")
+    return found["address"] or found["name"] or "localhost", port
+
+
+def _parameters(query: str) -> dict[str, str]:
+    found = {}
+    for each in filter(None, query.split("&")):
+        name, _, value = map(unquote, each.partition("="))
+        name = name.lower().replace("_", "-")
+        if name == "tls":
+            name, value = "ssl-mode", _KINE_TLS.get(value.lower(), "unknown")
+        if name in _PARAMETERS and value:
+            found[name] = value
+        elif name not in _IGNORED:  # a misspelled parameter must not turn the verification off
+            raise ValueError(f"its parameters must be name=value, with the names {', '.join(_PARAMETERS)}")
+    default = "verify_identity" if "ssl-ca" in found or "ssl-cert" in found else "preferred"
+    mode = found["ssl-mode"] = found.get("ssl-mode", default).lower().replace("-", "_")
+    if mode not in SSL_MODES:
+        raise ValueError(f"ssl-mode must be one of {', '.join(SSL_MODES)}")
+    if "ssl-ca" in found and not mode.startswith("verify"):
+        raise ValueError("ssl-ca requires the ssl-mode verify_identity or verify_ca")
+    if ("ssl-key" in found and "ssl-cert" not in found) or ("ssl-cert" in found and mode in SSL_MODES[:2]):
+        raise ValueError("ssl-key requires ssl-cert, which requires an ssl-mode that enforces TLS")
+    return found
