@@ -1,0 +1,61 @@
+"""The views, and the queries of ``docs/sql.md``, on MySQL or MariaDB."""
+
+from __future__ import annotations
+
+import re
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.support.mysql import OnMySQL, run, server_url
+from tests.support.storage.databases import Rows
+from tests.support.storage.sqlpage import PageCases
+from tests.support.storage.views import ViewCases
+from twistedkv.storage.backend import Batch, RevisionTime
+from twistedkv.storage.contract import put
+
+
+class AsOwner(OnMySQL):
+    """The user has rights on this database only. Queries get the backticks that the page asks for."""
+
+    def setUp(self) -> None:
+        super().setUp()
+        server, _, name = self.storage.rpartition("/")
+        self.execute(f"CREATE USER {name[:32]}@'127.0.0.1'", f"GRANT ALL ON {name}.* TO {name[:32]}@'127.0.0.1'")
+        self.addCleanup(run, server_url(), f"DROP USER {name[:32]}@'127.0.0.1'")
+        self._storage = f"mysql://{name[:32]}@{server.rpartition('@')[2]}/{name}"
+
+    def select(self, query: str) -> Rows:
+        return super().select(_quoted(query))
+
+    def execute(self, *statements: str) -> None:
+        super().execute(*map(_quoted, statements))
+
+
+def _quoted(statement: str) -> str:
+    return re.sub(r"\bkeys?\b", r"`\g<0>`", statement)
+
+
+class ViewTests(ViewCases, AsOwner, SynchronousTestCase):
+    """The views on MySQL."""
+
+    def test_lookups_use_indexes(self) -> None:
+        """A key or a prefix, with its times, is found without reading the other keys or times."""
+        times = [RevisionTime(main, main) for main in range(1, 3_000, 3)]
+        self.backend.replace([Batch([put(main, b"%04d" % main) for main in range(2, 3_000)], times=times)])
+        self.backend.write(Batch([put(3_000, b"1500")]))
+        for condition, count in {"raw_key = '1500'": 1, "raw_key >= '150' AND raw_key < '151'": 10}.items():
+            query = f"SELECT * FROM `keys` WHERE {condition}"
+            self.assertEqual(len(run(self.storage, query)), count)
+            reads = run(self.storage, query, "SHOW SESSION STATUS LIKE 'Handler_read%'")
+            self.assertLess(sum(int(number) for _, number in reads), 500)
+
+    def test_names_of_other_tables(self) -> None:
+        """If a table of another program has a view's name, the member starts without that view."""
+        self.backend.close()
+        self.execute("DROP VIEW store", "DELETE FROM view_queries WHERE name = 'store'", "CREATE TABLE store (a text)")
+        self.backend.open()
+        self.assertEqual(self.select("SELECT a FROM store"), [])
+
+
+class PageTests(PageCases, AsOwner, SynchronousTestCase):
+    """The queries on MySQL."""
