@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Any
 
 from twisted.trial.reporter import TestResult
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.unit.storage.soundbackends import BasicBackend, LastingBackend
-from twistedkv.storage.backend import Backend, Batch, RevisionRow
+from twistedkv.storage.backend import Backend, BackendError, Batch, RevisionRow
 from twistedkv.storage.contract import EVERYTHING, BackendContract
 
 
@@ -63,8 +63,28 @@ class CountsDeletedKeys(LastingBackend):
         return len({row.key for row in self.scan(0, last, 2**31)})
 
 
+class SortsByTheBeginning(LastingBackend):
+    def range_at(self, key: bytes, range_end: bytes | None, last: int) -> list[RevisionRow]:
+        return sorted(super().range_at(key, range_end, last), key=lambda row: (row.key[:1024], row.revision))
+
+
+class LimitsStatements(LastingBackend):
+    def write(self, batch: Batch) -> None:
+        if sum(len(row.key) for row in batch.rows) > 16 << 20:
+            raise BackendError("the packet is too large")
+        super().write(batch)
+
+
+class ReadsEverything(LastingBackend):
+    def rows(self, revisions: Sequence[int]) -> list[RevisionRow]:
+        return [row for row in self.scan(0, EVERYTHING, 2**31) if row.revision in revisions]
+
+
 # By defect: the test that detects it, and the beginning of its message.
 DETECTED = {
+    SortsByTheBeginning: ("test_long_keys_in_any_order", "range_at() has to return rows in bytewise order"),
+    LimitsStatements: ("test_large_batch", "write() has to store a batch of 40 MiB"),
+    ReadsEverything: ("test_small_calls_do_not_read_everything", "rows() must not read the whole database"),
     LosesSignOfLease: ("test_rows_are_returned_unchanged", "scan() has to return every field"),
     KeepsDeletedRecords: ("test_records_are_replaced_and_deleted", "write() has to replace the record"),
     IgnoresRevision: ("test_range_in_the_past", "range_at(…, last) has to return the newest row"),

@@ -14,6 +14,7 @@ from __future__ import annotations
 from twistedkv.storage.backend import FROM_KEY
 from twistedkv.storage.contract.case import EVERYTHING, put, tombstone
 from twistedkv.storage.contract.compaction import CompactionContract
+from twistedkv.storage.contract.costs import CostContract
 from twistedkv.storage.contract.durability import DurabilityContract
 from twistedkv.storage.contract.pages import PagesContract
 from twistedkv.storage.contract.ranges import RangeContract
@@ -34,5 +35,6 @@ class BackendContract(
     ReplaceContract,
     TimesContract,
     PagesContract,
+    CostContract,
 ):
     """Tests everything that :mod:`twistedkv.storage.backend` promises. Each test starts with an empty database."""

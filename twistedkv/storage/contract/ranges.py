@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from twistedkv.storage.backend import FROM_KEY, pack
+from random import Random
+
+from twistedkv.storage.backend import FROM_KEY, PagedBackend, pack
 from twistedkv.storage.contract.case import EVERYTHING, MIB, BackendCase, put, tombstone
 
 _IN_ORDER = "range_at() has to return rows in bytewise order of their keys"
@@ -70,6 +72,18 @@ class RangeContract(BackendCase):
         self.compact_all(11)
         promise = "compact() has to compare keys of 1 MiB up to their last byte"
         self.assert_result(self.backend.scan(0, EVERYTHING, 10), [rows[0], rows[1], rows[4], put(10, keys[3])], promise)
+
+    def test_long_keys_in_any_order(self) -> None:
+        """Keys with a long common beginning are sorted, and no page loses one, in whatever order they were written."""
+        keys = [b"a", b"m", b"z", *(b"m" * size + bytes([end]) for size in (1_023, 1_500, 4_000) for end in range(7))]
+        Random(1).shuffle(keys)
+        self.write(*(put(main, key) for main, key in enumerate(keys, 1)))
+        keys.sort()
+        self.assert_result([row.key for row in self.backend.range_at(b"", FROM_KEY, EVERYTHING)], keys, _IN_ORDER)
+        if isinstance(self.backend, PagedBackend):
+            for place, key in enumerate(keys, 1):
+                page = [row.key for row in self.backend.keys_at(key + b"\0", FROM_KEY, EVERYTHING, 3)]
+                self.assert_result(page, keys[place : place + 3], "keys_at() has to return the next keys in order")
 
     def test_range_in_the_past(self) -> None:
         """A range at an old revision returns each key's newest row up to it, without keys that were deleted by then."""

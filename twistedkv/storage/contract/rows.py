@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from twistedkv.storage.backend import FROM_KEY, MAX_MAIN, SUB_MASK, Bucket, RevisionRow, pack
+from twistedkv.storage.backend import FROM_KEY, MAX_MAIN, SUB_MASK, BackendError, Bucket, RevisionRow, pack
 from twistedkv.storage.contract.case import EVERYTHING, MIB, BackendCase, put, tombstone
 
 
@@ -87,6 +87,17 @@ class RowContract(BackendCase):
                 "write() has to store each row of a batch exactly once",
                 f"{size} rows",
             )
+
+    def test_large_batch(self) -> None:
+        """A batch can be larger than a database's limit for one statement, by its values or by its keys."""
+        rows = [put(main, b"key", bytes([main]) * MIB) for main in range(1, 41)]
+        rows += [put(main, bytes([main]) * MIB) for main in range(41, 81)]
+        for batch in (rows[:40], rows[40:]):
+            try:
+                self.write(*batch)
+            except BackendError as error:
+                self.fail(f"write() has to store a batch of 40 MiB: it raised {error!r}")
+        self.assert_result(self.backend.scan(0, EVERYTHING, 100), rows, "write() has to store a batch of 40 MiB")
 
     def test_rows_by_revision(self) -> None:
         """Rows are found by exact revision, in order and without duplicates; unknown revisions are ignored."""
