@@ -25,8 +25,9 @@ from twistedkv.privatefiles import make_directory, replace_file
 from twistedkv.protocols.tls.certificates import common_name
 from twistedkv.protocols.tls.issued import CA_NAME, is_our_authority
 from twistedkv.storage.backend import BackendError
+from twistedkv.storage.postgresql.copies import allow_copies
 from twistedkv.storage.postgresql.dialect import WAL_LOCK, PostgreSQL
-from twistedkv.storage.sql.schema import allow_copies, authority, has_own_table, has_schema
+from twistedkv.storage.sql.schema import authority, has_own_table, has_schema
 
 AUTHORITY_LOCK: Final = WAL_LOCK + 1  # held by the process that may create the CA
 STATEMENT_TIMEOUT_MS: Final = 10_000

@@ -71,7 +71,6 @@ class MySQL(Dialect):
     has_transactional_ddl = False
     max_key_bytes = 2000
     head_bytes = HEAD_BYTES
-    or_replace = "ON DUPLICATE KEY UPDATE value = VALUES(value)"
 
     def __init__(self, location: MySQLURL, lock_wait_s: float = LOCK_WAIT_S) -> None:
         super().__init__(URL.create("mysql+pymysql"))  # which also recognizes MariaDB
@@ -237,6 +236,9 @@ class MySQL(Dialect):
         table.dialect_kwargs.update(mysql_engine="InnoDB", mysql_row_format="DYNAMIC", mysql_charset="utf8mb4")
         if not table.primary_key.columns:  # Galera and many cloud services require one
             table.append_column(Column("id", Integer, primary_key=True))
+
+    def or_replace(self, columns: Sequence[str]) -> str:
+        return f"ON DUPLICATE KEY UPDATE {', '.join(f'`{name}` = VALUES(`{name}`)' for name in columns)}"
 
     def indexed(self, key: ColumnElement[bytes]) -> ColumnElement[bytes]:
         hashed = func.concat(func.left(key, constant(HEAD_BYTES)), func.unhex(func.sha2(key, constant(256))))

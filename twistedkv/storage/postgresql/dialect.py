@@ -23,6 +23,7 @@ from sqlalchemy import (
     ColumnElement,
     Connection,
     Engine,
+    Index,
     LargeBinary,
     Select,
     Table,
@@ -40,11 +41,12 @@ from sqlalchemy.exc import DBAPIError, OperationalError, SQLAlchemyError
 from twisted.logger import Logger
 
 from twistedkv.storage.backend import BackendError, DatabaseInUseError, DatabaseUnavailableError, RevisionRow, Size
+from twistedkv.storage.postgresql.copies import allow_copies
 from twistedkv.storage.postgresql.url import ENCODING, LOCATION
 from twistedkv.storage.postgresql.views import PostgreSQLExpressions
 from twistedkv.storage.postgresql.walrows import replay
-from twistedkv.storage.sql.dialect import IN_USE, Dialect, Query, constant
-from twistedkv.storage.sql.schema import DELETED, HEAD_BYTES, head, key_revisions, metadata, revisions, schema_version
+from twistedkv.storage.sql.dialect import IN_USE, Query, SeekingDialect, constant
+from twistedkv.storage.sql.schema import DELETED, HEAD_BYTES, key_revisions, metadata, revisions, schema_version
 from twistedkv.storage.wal.base import NO_ANSWER, NO_ANSWER_S
 from twistedkv.storage.wal.format import Recovered, WALContents
 
@@ -165,7 +167,7 @@ ADVICE = {  # by SQLSTATE
 _log = Logger()
 
 
-class PostgreSQL(Dialect):
+class PostgreSQL(SeekingDialect):
     """A PostgreSQL server, through psycopg. Only the first :data:`~twistedkv.storage.sql.schema.HEAD_BYTES` of keys are
     indexed.
 
@@ -180,6 +182,7 @@ class PostgreSQL(Dialect):
     views = PostgreSQLExpressions()
     paramstyle = "format"
     extra = "postgres"
+    driver = "psycopg"
     is_remote = True
     max_key_bytes = 2000  # an index entry can have at most 2,704
     head_bytes = HEAD_BYTES
@@ -378,6 +381,14 @@ class PostgreSQL(Dialect):
     def parts(self, key: ColumnElement[bytes]) -> tuple[ColumnElement[bytes], ...]:
         return head(key), key
 
+    def adapt(self, table: Table) -> None:
+        if table.name == key_revisions.name:  # a long key would not fit into a primary key
+            table.primary_key.ddl_if(callable_=lambda *_, **__: False)
+            Index("key_revisions_head", head(table.c.key), table.c.revision)
+
+    def prepare_tables(self, connection: Connection) -> None:
+        allow_copies(connection)  # before a migration, whose changes a publication would prevent
+
     def bulk_insert(self, connection: Connection, rows: Sequence[RevisionRow]) -> bool:
         if len(rows) < MIN_ROWS_TO_COPY:
             return False
@@ -466,6 +477,11 @@ class PostgreSQL(Dialect):
             return reason
         quote = dialect().identifier_preparer.quote
         return f"{reason}; {advice.format(user=quote(self._user), name=quote(name or '…'))}"
+
+
+def head(key: ColumnElement[bytes]) -> ColumnElement[bytes]:
+    """The part of ``key`` that PostgreSQL indexes, with literals because its planner needs them."""
+    return func.substring(key, literal_column("1"), literal_column(str(HEAD_BYTES)))
 
 
 def url_with(parameters: Mapping[str, str]) -> URL:

@@ -25,7 +25,6 @@ from sqlalchemy import (
     Table,
     bindparam,
     delete,
-    exists,
     func,
     insert,
     make_url,
@@ -50,9 +49,16 @@ from twistedkv.storage.paging import KeyColumns, Page, Visit
 from twistedkv.storage.previous import PreviousRow
 from twistedkv.storage.sql.commits import MARK, Commits, DatabaseChangedError
 from twistedkv.storage.sql.compaction import Compaction
-from twistedkv.storage.sql.dialect import NO_LIMIT, Dialect, disconnect
+from twistedkv.storage.sql.dialect import NO_LIMIT, Dialect, SeekingDialect, disconnect
 from twistedkv.storage.sql.longkeys import restore, shorten
 from twistedkv.storage.sql.pages import KeyPages
+from twistedkv.storage.sql.plain import (
+    PlainCompaction,
+    PlainKeyPages,
+    PlainPreviousRows,
+    PlainRevisionTimes,
+    PlainRowPages,
+)
 from twistedkv.storage.sql.previous import PreviousRows
 from twistedkv.storage.sql.reader import SQLReader
 from twistedkv.storage.sql.rows import RowPages
@@ -72,7 +78,7 @@ from twistedkv.storage.wal.base import WALLocation
 # Rows or records per statement, largest first. The driver releases the interpreter lock for each statement, which costs
 # more than a row while the reactor is busy. 128 rows are 896 parameters; SQLite before 3.32 allowed 999.
 ROWS_PER_STATEMENT = (128, 32, 8, 1)
-STATEMENT_BYTES = 4 << 20  # of values, unless there is only one; the driver copies them with the interpreter lock
+STATEMENT_BYTES = 4 << 20  # of keys and values, unless there is one row; the driver copies them in one go
 SORTED_RECORDS = 10_000  # at a time, which holds the interpreter lock for about 3 ms
 INDEX_EVERY_ROWS = 50_000  # maximum lag of key_revisions; catching up takes about 150 ms
 _LAST = last_of(MAX_MAIN)
@@ -88,7 +94,9 @@ class SQLBackend:
         self.takes_lazy_batches = True
         self.wal_location = wal_location
         self._dialect = dialect
-        self._times = RevisionTimes()
+        self._seeking = dialect if isinstance(dialect, SeekingDialect) else None
+        self._times = RevisionTimes() if self._seeking else PlainRevisionTimes()
+        self._index_rows = index_rows(dialect)
         self._engine: Engine | None = None
         self._connection: Connection | None = None
         self._is_new = True  # no compaction step has run on this connection yet; see compact()
@@ -104,11 +112,8 @@ class SQLBackend:
         try:
             self._engine = self._dialect.engine()
             self._commits = Commits(self._dialect.display_url) if self.is_remote else None
-            connection = self._connect(self._engine)
-            if self._commits is not None:
-                with self._transaction(connection):
-                    pass  # this writes the mark before the first read, so that a later loss of data is detected
-        except (SQLAlchemyError, ImportError) as error:  # ImportError: psycopg or libpq is missing
+            self._connect(self._engine, is_first=True)
+        except (SQLAlchemyError, ImportError) as error:  # ImportError: the driver is missing
             self.close()
             raise self._dialect.failure(error) from error
         except BaseException:
@@ -155,7 +160,7 @@ class SQLBackend:
             with self._transaction(connection, batch):
                 self._write_batch(connection, batch)
                 if due:
-                    connection.execute(index_rows, {"after": self._indexed, "last": _LAST})
+                    connection.execute(self._index_rows, {"after": self._indexed, "last": _LAST})
         self._newest = rows[-1].revision if rows else self._newest
         self._unindexed_rows += len(rows)
         if due:
@@ -168,14 +173,14 @@ class SQLBackend:
         """
         newest = 0
         with self._connected() as connection:
-            with self._transaction(connection):
+            with self._dialect.replacing(connection), self._transaction(connection):
                 self._dialect.empty(connection, STATE)
                 if self._commits is not None:
                     self._commits.emptied(connection)
                 for batch in batches:
                     self._write_batch(connection, batch)
                     newest = batch.rows[-1].revision if batch.rows else newest
-                connection.execute(index_rows, {"after": 0, "last": _LAST})
+                connection.execute(self._index_rows, {"after": 0, "last": _LAST})
             if self._commits is not None:
                 self._commits.replaced()
         self._newest = newest
@@ -294,20 +299,20 @@ class SQLBackend:
 
     # Building all queries would take 20 ms, and most commands need few of them.
     @cached_property
-    def _rows(self) -> RowPages:
-        return RowPages(self._dialect)
+    def _rows(self) -> RowPages | PlainRowPages:
+        return RowPages(self._seeking) if self._seeking else PlainRowPages(self._dialect)
 
     @cached_property
-    def _previous(self) -> PreviousRows:
-        return PreviousRows(self._dialect)
+    def _previous(self) -> PreviousRows | PlainPreviousRows:
+        return PreviousRows(self._seeking) if self._seeking else PlainPreviousRows(self._dialect)
 
     @cached_property
-    def _key_pages(self) -> KeyPages:
-        return KeyPages(self._dialect)
+    def _key_pages(self) -> KeyPages | PlainKeyPages:
+        return KeyPages(self._seeking) if self._seeking else PlainKeyPages(self._dialect)
 
     @cached_property
-    def _compaction(self) -> Compaction:
-        return Compaction(self._dialect)
+    def _compaction(self) -> Compaction | PlainCompaction:
+        return Compaction(self._seeking) if self._seeking else PlainCompaction(self._dialect)
 
     def _compile(self, table: Table, deletes: bool, count: int) -> str:
         """The SQL text to write ``count`` rows or records, or to delete ``count`` records by their keys."""
@@ -319,8 +324,7 @@ class SQLBackend:
         text = start + values + ", ".join([row] * count)  # Core would take 15 ms for 128 rows
         if table in (revisions, revision_times):
             return text
-        changes = ", ".join(f"{name} = excluded.{name}" for name in table.c.keys()[1:])
-        return f"{text} ON CONFLICT (key) DO UPDATE SET {changes}"
+        return f"{text} {self._dialect.or_replace(table.c.keys()[1:])}"
 
     def _find_ends(self, connection: Connection) -> None:
         self._newest = connection.execute(select(func.max(revisions.c.revision))).scalar() or 0
@@ -341,6 +345,8 @@ class SQLBackend:
             parameters = (key,) if value is None else (key, value)
             records.setdefault((bucket, value is None), []).append(parameters)
         for (bucket, deletes), changed in records.items():
+            if not deletes and not self._dialect.or_replace(["value"]):
+                self._execute(connection, buckets[bucket], True, [record[:1] for record in changed])
             fields = None if deletes else FIELDS.get(bucket)
             for some in in_slices(changed, SORTED_RECORDS):  # sorting halves the cost in SQLite
                 rows = [record + fields.of(record[1]) for record in some] if fields else some
@@ -349,12 +355,15 @@ class SQLBackend:
 
     def _execute(self, connection: Connection, table: Table, deletes: bool, rows: Sequence[Any]) -> None:
         """Write or delete all ``rows``, in groups as large as possible."""
-        value_of = None if deletes or table is revision_times else itemgetter(5 if table is revisions else 1)
+        blobs = () if table is revision_times else (1, 5) if table is revisions else (0,) if deletes else (0, 1)
         start = 0
         while start < len(rows):
             for count in ROWS_PER_STATEMENT:
                 chunk = rows[start : start + count]
-                if len(chunk) == count and (not value_of or sum(map(len, map(value_of, chunk))) <= STATEMENT_BYTES):
+                if (
+                    len(chunk) == count
+                    and sum(sum(map(len, map(itemgetter(at), chunk))) for at in blobs) <= STATEMENT_BYTES
+                ):
                     break
             parameters = self._dialect.flatten(chunk) if table is revisions else tuple(chain.from_iterable(chunk))
             connection.exec_driver_sql(self._text(table, deletes, count), parameters)
@@ -364,7 +373,7 @@ class SQLBackend:
         """Complete ``key_revisions`` at least up to ``last``, before a query by key on the same connection."""
         if self._unindexed_rows and last > self._indexed:
             with self._transaction(connection):
-                connection.execute(index_rows, {"after": self._indexed, "last": _LAST})
+                connection.execute(self._index_rows, {"after": self._indexed, "last": _LAST})
             self._mark_indexed()
 
     def _mark_indexed(self) -> None:
@@ -380,15 +389,18 @@ class SQLBackend:
         if self._commits is not None:
             self._commits.committed()
 
-    def _connect(self, engine: Engine) -> Connection:
+    def _connect(self, engine: Engine, is_first: bool = False) -> Connection:
         """Open a connection, write again what the server has lost since, and find the ends of the tables."""
         connection = engine.connect()
         try:
             with self._dialect.transaction(connection):
                 bring_up_to_date(connection)
+            with self._dialect.transaction(connection):  # a new one, because creating a table may have ended the first
                 if self._commits is not None:
                     for batch in self._commits.resume(connection):
                         self._write_batch(connection, batch)
+                    if is_first:  # before the first read, so that a loss of data or a former owner's write is detected
+                        self._commits.begin(connection, None)
                 known = self._newest
                 self._find_ends(connection)
                 if self._newest < known:  # a compaction never deletes the newest row
@@ -396,6 +408,8 @@ class SQLBackend:
                     raise DatabaseChangedError(self._dialect.display_url)
                 if self._dialect.views is not None:
                     update_views(connection, self._dialect.views)
+            if self._commits is not None and is_first:
+                self._commits.committed()
         except BaseException:
             disconnect(connection)
             raise
@@ -437,7 +451,9 @@ class SQLBackend:
 def newest_indexed(dialect: Dialect) -> Select[int]:
     """The query for the last revision in ``key_revisions``, whose maximum would be found only by reading all of it."""
     revision, entry = revisions.c.revision, key_revisions.c
-    indexed = exists().where(dialect.equal(entry.key, revisions.c.key), entry.revision == revision)
+    found = select(entry.revision).where(dialect.equal(entry.key, revisions.c.key), entry.revision == revision)
+    # Other databases may turn EXISTS into a join that reads all entries.
+    indexed = found.exists() if isinstance(dialect, SeekingDialect) else found.scalar_subquery().is_not(None)
     return select(revision).where(indexed).order_by(revision.desc()).limit(1)
 
 

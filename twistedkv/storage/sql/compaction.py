@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from sqlalchemy import BigInteger, Connection, Text, and_, bindparam, case, delete, func, or_, select, tuple_
 
-from twistedkv.storage.sql.dialect import Dialect, constant
+from twistedkv.storage.sql.dialect import SeekingDialect, constant
 from twistedkv.storage.sql.schema import DELETED, key_revisions, revisions
 
 STEP_BYTES = 64 << 20  # of the rows that one step examines; the database visits each page of those that it deletes
@@ -16,7 +16,7 @@ class Compaction:
     up each key once, however many rows it has, and may examine more rows if the previous step found few keys.
     """
 
-    def __init__(self, dialect: Dialect) -> None:
+    def __init__(self, dialect: SeekingDialect) -> None:
         after, stop, compacted, limit = (
             bindparam(name, type_=BigInteger) for name in ("after", "stop", "compacted", "limit")
         )

@@ -1,4 +1,6 @@
-"""The differences between databases: connecting, locking, comparing long keys, syncing, size, defragmentation.
+"""The differences between databases: connecting, locking, types, long keys, upserts, syncing, sizes and errors.
+
+All but a few methods have a portable default, which a database overrides if it is wrong or slow there.
 
 Connections are in autocommit mode; :meth:`Dialect.transaction` starts transactions explicitly.
 """
@@ -9,13 +11,14 @@ import shlex
 import sys
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from itertools import chain
 from threading import Event
 from typing import Any, TypeAlias
 
 from sqlalchemy import (
     URL,
+    Column,
     ColumnElement,
     Connection,
     Engine,
@@ -28,8 +31,10 @@ from sqlalchemy import (
     delete,
     event,
     literal_column,
+    select,
 )
 from sqlalchemy.exc import DBAPIError, OperationalError, SQLAlchemyError
+from sqlalchemy.types import TypeEngine
 
 from twistedkv.storage.backend import BackendError, DatabaseUnavailableError, RevisionRow, Size
 from twistedkv.storage.paging import Visit
@@ -51,6 +56,12 @@ def disconnect(connection: Connection) -> None:
 def constant(number: int) -> ColumnElement[int]:
     """A number in the text of a statement, where the planner sees it, and where it costs nothing at each execution."""
     return literal_column(str(number), Integer)
+
+
+def dialect_of(connection: Connection) -> Dialect:
+    """The dialect whose engine has made this connection."""
+    dialect: Dialect = connection.get_execution_options()["twistedkv"]
+    return dialect
 
 
 class Dialect(ABC):
@@ -93,14 +104,16 @@ class Dialect(ABC):
             paramstyle=self.paramstyle,
             connect_args=connect_args or self.connect_args,
             hide_parameters=True,  # keep users' data out of error messages
-            execution_options={"display_url": self.display_url},  # for code that only has a connection
+            execution_options={"display_url": self.display_url, "twistedkv": self},  # see dialect_of()
         )
         event.listen(engine, "connect", connected)
         return engine
 
-    paramstyle: str
+    paramstyle: str  # of the driver: "qmark" or "format"
     connect_args: dict[str, Any] = {}
     extra = ""  # the extra of twistedkv that installs the driver; empty if the standard library has it
+    driver = ""  # the module that this extra installs
+    has_transactional_ddl = True  # if not, a start completes the tables that an interrupted one has left
     is_remote = False  # whether a server has the database, which may lose what was written while the member runs
     max_key_bytes = 1 << 30  # of a record; longer ones cannot be in an index
     head_bytes: int | None = None  # how much of a key the index of key_revisions has; None for all of it
@@ -125,13 +138,13 @@ class Dialect(ABC):
         """Stop waiting for a lock. May be called on any thread."""
         self._interrupted.set()
 
-    @abstractmethod
     def reading_engine(self) -> Engine:
-        """Create an engine whose connections cannot write, and do not lock the database.
+        """Create an engine whose connections are only used to read, and do not lock the database.
 
         Raises:
             BackendError: there is no database.
         """
+        return self.engine_with(lambda connection: None)
 
     def begin_reading(self, connection: Connection, tables: Sequence[str]) -> None:
         """Begin a transaction that sees ``tables`` as they are now until its end."""
@@ -165,19 +178,119 @@ class Dialect(ABC):
             except connection.dialect.loaded_dbapi.Error as error:  # SQLAlchemy does not see it
                 raise DBAPIError(None, None, error) from error
 
-    def within_bytes(self, query: Query) -> Query:
-        """Make a query of ``revisions`` end with the row whose key and value reach the parameter ``limit_bytes``.
-
-        That is not necessary if the driver reads a row only when it is taken.
-        """
-        return query
-
     def visit_rows(self, connection: Connection, first: int, last: int, visit: Visit) -> bool:
         """Call ``visit`` for the rows from ``first`` to ``last`` in order, until it returns true.
 
         Returns False and does nothing if that is no faster than a query for the rows.
         """
         return False
+
+    def column_type(self, column: Column[Any]) -> TypeEngine[Any]:
+        """The type to create a column with. Bytes must have room for several MiB, and must be compared bytewise."""
+        return column.type
+
+    def adapt(self, table: Table) -> None:
+        """Change the options or indexes of a table that is about to be created. It is a copy."""
+
+    def prepare_tables(self, connection: Connection) -> None:
+        """Called for each new connection, in a transaction, when the tables exist but may still need a migration."""
+
+    def rename_table(self, connection: Connection, name: str, new_name: str) -> None:
+        """Rename a table in a migration."""
+        quote = connection.dialect.identifier_preparer.quote_identifier
+        connection.exec_driver_sql(f"ALTER TABLE {quote(name)} RENAME TO {quote(new_name)}")
+
+    def or_replace(self, columns: Sequence[str]) -> str:
+        """The end of an INSERT that changes these columns if the ``key`` exists. If empty, rows are deleted first."""
+        return ""
+
+    def indexed(self, key: ColumnElement[bytes]) -> ColumnElement[bytes]:
+        """What ``key_revisions`` stores for a key: itself up to :attr:`head_bytes`, else that much and a hash."""
+        return key
+
+    def equal(self, key: ColumnElement[bytes], other: ColumnElement[bytes]) -> ColumnElement[bool]:
+        """Whether the ``key`` of ``key_revisions`` stands for ``other``, using the index."""
+        return key == self.indexed(other)
+
+    def flatten(self, rows: Sequence[RevisionRow]) -> tuple[object, ...]:
+        """The parameters of one INSERT of ``rows``."""
+        return tuple(chain.from_iterable(rows))
+
+    def bulk_insert(self, connection: Connection, rows: Sequence[RevisionRow]) -> bool:
+        """Write ``rows`` faster than INSERT can, within the open transaction. Returns False if it wrote nothing."""
+        return False
+
+    def empty(self, connection: Connection, tables: Sequence[Table]) -> None:
+        """Delete all rows of ``tables``, within the open transaction."""
+        for table in tables:
+            connection.execute(delete(table))
+
+    def replacing(self, connection: Connection) -> AbstractContextManager[None]:
+        """Surrounds the transaction that replaces all data, which may be huge and slow."""
+        return nullcontext()
+
+    def sync(self, connection: Connection) -> None:
+        """Return when all commits are durable. By default they are, and this shows that the session has survived."""
+        connection.execute(select(constant(1))).all()
+
+    @abstractmethod
+    def stored_bytes(self, connection: Connection) -> int:
+        """The size of the tables and indexes. Changes nothing, and is called about once a second."""
+
+    def size(self, connection: Connection) -> Size:
+        """See :meth:`~twistedkv.storage.backend.Backend.size`."""
+        total = self.stored_bytes(connection)
+        return Size(total, total)
+
+    def defragment(self, connection: Connection) -> bool:
+        """See :meth:`~twistedkv.storage.backend.Backend.defragment`."""
+        return True
+
+    def is_outage(self, error: Exception) -> bool:
+        """Whether the call that raised this error may succeed later, without a change to the member."""
+        return self.is_remote and isinstance(error, OperationalError)
+
+    def failure(self, error: Exception) -> BackendError:
+        """Convert an error of the driver."""
+        return (DatabaseUnavailableError if self.is_outage(error) else BackendError)(self.explain(error))
+
+    def explain(self, error: Exception) -> str:
+        """Describe an error in one line for the operator."""
+        cause = error.orig if isinstance(error, DBAPIError) and error.orig is not None else error
+        return f"{self.display_url}: {self._reason(cause)}"
+
+    def _reason(self, cause: BaseException) -> str:
+        if isinstance(cause, ImportError):
+            return self._without_driver(cause)
+        return " ".join(str(cause).split()) or type(cause).__name__
+
+    def _without_driver(self, error: ImportError) -> str:
+        """Explain that the database's driver cannot be imported, and how to install it."""
+        if isinstance(error, ModuleNotFoundError):
+            reason = f"the database driver {error.name} is not installed"
+        else:
+            reason = f"the database driver cannot be loaded: {' '.join(str(error).split())}"
+        if self.extra and (error.name or "").partition(".")[0] in ("", self.driver):  # the URL may name another one
+            reason += f"; run {shlex.quote(sys.executable)} -m pip install 'twistedkv[{self.extra}]'"
+        return reason
+
+
+class SeekingDialect(Dialect):
+    """A database that can seek in an index with a value from an outer row, and join many rows into one.
+
+    It gets queries that need fewer round trips than those of :mod:`twistedkv.storage.sql.plain`. Its ``key_revisions``
+    has whole keys, even if only their heads are indexed.
+    """
+
+    def or_replace(self, columns: Sequence[str]) -> str:
+        return f"ON CONFLICT (key) DO UPDATE SET {', '.join(f'{name} = excluded.{name}' for name in columns)}"
+
+    def within_bytes(self, query: Query) -> Query:
+        """Make a query of ``revisions`` end with the row whose key and value reach the parameter ``limit_bytes``.
+
+        That is not necessary if the driver reads a row only when it is taken.
+        """
+        return query
 
     @abstractmethod
     def live_entries(self, entries: Query) -> Query:
@@ -207,7 +320,6 @@ class Dialect(ABC):
         return (key,)
 
     def equal(self, key: ColumnElement[bytes], other: ColumnElement[bytes]) -> ColumnElement[bool]:
-        """``key == other``, using the index."""
         return and_(*(mine == its for mine, its in zip(self.parts(key), self.parts(other), strict=True)))
 
     def at_least(self, key: ColumnElement[bytes], first: ColumnElement[bytes]) -> ColumnElement[bool]:
@@ -217,57 +329,3 @@ class Dialect(ABC):
     def before(self, key: ColumnElement[bytes], end: ColumnElement[bytes]) -> ColumnElement[bool]:
         """``key < end``, using the index."""
         return and_(*(part < end for part in self.parts(key)))
-
-    def flatten(self, rows: Sequence[RevisionRow]) -> tuple[object, ...]:
-        """The parameters of one INSERT of ``rows``."""
-        return tuple(chain.from_iterable(rows))
-
-    def bulk_insert(self, connection: Connection, rows: Sequence[RevisionRow]) -> bool:
-        """Write ``rows`` faster than INSERT can, within the open transaction. Returns False if it wrote nothing."""
-        return False
-
-    def empty(self, connection: Connection, tables: Sequence[Table]) -> None:
-        """Delete all rows of ``tables``, within the open transaction."""
-        for table in tables:
-            connection.execute(delete(table))
-
-    @abstractmethod
-    def sync(self, connection: Connection) -> None:
-        """Return when all commits are durable."""
-
-    @abstractmethod
-    def stored_bytes(self, connection: Connection) -> int:
-        """The size of the tables and indexes. Changes nothing."""
-
-    @abstractmethod
-    def size(self, connection: Connection) -> Size:
-        """See :meth:`~twistedkv.storage.backend.Backend.size`."""
-
-    @abstractmethod
-    def defragment(self, connection: Connection) -> bool:
-        """See :meth:`~twistedkv.storage.backend.Backend.defragment`."""
-
-    def failure(self, error: Exception) -> BackendError:
-        """Convert an error of the driver."""
-        is_outage = self.is_remote and isinstance(error, OperationalError)
-        return (DatabaseUnavailableError if is_outage else BackendError)(self.explain(error))
-
-    def explain(self, error: Exception) -> str:
-        """Describe an error in one line for the operator."""
-        cause = error.orig if isinstance(error, DBAPIError) and error.orig is not None else error
-        return f"{self.display_url}: {self._reason(cause)}"
-
-    def _reason(self, cause: BaseException) -> str:
-        if isinstance(cause, ImportError):
-            return self._without_driver(cause)
-        return " ".join(str(cause).split()) or type(cause).__name__
-
-    def _without_driver(self, error: ImportError) -> str:
-        """Explain that the database's driver cannot be imported, and how to install it."""
-        if isinstance(error, ModuleNotFoundError):
-            reason = f"the database driver {error.name} is not installed"
-        else:
-            reason = f"the database driver cannot be loaded: {' '.join(str(error).split())}"
-        if (error.name or "").partition(".")[0] in ("", "psycopg"):  # and not another driver that the URL names
-            reason += f"; run {shlex.quote(sys.executable)} -m pip install 'twistedkv[{self.extra}]'"
-        return reason

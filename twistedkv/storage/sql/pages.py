@@ -10,7 +10,7 @@ shows how many entries a key has there, and so how to go on:
 The entries of a part arrive as one row with a text for each column. A row for each entry would cost twice as much, and
 sqlite3 would wait for the interpreter lock after each of them.
 
-The *head* of a key is the part that the index has: see :meth:`~twistedkv.storage.sql.dialect.Dialect.parts`.
+The *head* of a key is the part that the index has: see :meth:`~twistedkv.storage.sql.dialect.SeekingDialect.parts`.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ from sqlalchemy import (
 
 from twistedkv.storage.backend import FROM_KEY
 from twistedkv.storage.paging import KeyColumns
-from twistedkv.storage.sql.dialect import NO_LIMIT, Dialect, Query, constant
+from twistedkv.storage.sql.dialect import NO_LIMIT, Query, SeekingDialect, constant
 from twistedkv.storage.sql.schema import DELETED, key_revisions
 
 SAMPLE_ENTRIES = 128
@@ -59,7 +59,7 @@ _last, _limit = (bindparam(name, type_=BigInteger) for name in ("last", "limit")
 class KeyPages:
     """Finds the keys that exist at a revision. ``key_revisions`` must be complete up to that revision."""
 
-    def __init__(self, dialect: Dialect) -> None:
+    def __init__(self, dialect: SeekingDialect) -> None:
         self._dialect = dialect
         self._queries = cache(partial(_Queries, dialect))
         newest = _entries.where(dialect.equal(_key, _start), _revision <= _last).order_by(_revision.desc())
@@ -89,7 +89,7 @@ class KeyPages:
 class _Walk:
     """One pass over a range. Each way to read a part moves ``start`` to the first key that it has not dealt with."""
 
-    dialect: Dialect
+    dialect: SeekingDialect
     queries: Callable[[bool], _Queries]  # by whether the range has no end
     connection: Connection
     start: bytes
@@ -139,7 +139,7 @@ class _Walk:
         bounds = {"start": self.start, "limit": self.span}
         stop = self.connection.execute(self.queries(True).later_head, bounds).scalar()
         if stop is not None and stop <= self.start:  # they all have the same head
-            stop = _after_prefix(stop) if self._is_long(stop) else self.start
+            stop = after_prefix(stop) if self._is_long(stop) else self.start
         is_end = stop is None or (self.end != FROM_KEY and stop >= self.end)
         stop = self.end if stop is None or is_end else stop
         queries = self.queries(is_end and self.end == FROM_KEY)
@@ -188,7 +188,7 @@ class _Walk:
 class _Joined:
     """A query for entries, and the same with one row: the keys, their lengths, and each of the other columns."""
 
-    def __init__(self, dialect: Dialect, rows: Query) -> None:
+    def __init__(self, dialect: SeekingDialect, rows: Query) -> None:
         self.rows = rows.limit(_limit)  # a limit also keeps the database from changing the order
         revision, key, *others = self.rows.subquery().c
         self.joined = select(
@@ -201,7 +201,7 @@ class _Joined:
 class _Queries:
     """The queries for the keys from ``start`` on, and before ``end`` unless the range is endless."""
 
-    def __init__(self, dialect: Dialect, is_endless: bool) -> None:
+    def __init__(self, dialect: SeekingDialect, is_endless: bool) -> None:
         def head(key: ColumnElement[bytes]) -> ColumnElement[bytes]:
             return dialect.parts(key)[0]
 
@@ -234,7 +234,7 @@ class _Queries:
         )
 
 
-def _after_prefix(prefix: bytes) -> bytes | None:
+def after_prefix(prefix: bytes) -> bytes | None:
     """The first key after all keys that begin with ``prefix``, if there is one."""
     rest = prefix.rstrip(b"\xff")
     return rest[:-1] + bytes([rest[-1] + 1]) if rest else None

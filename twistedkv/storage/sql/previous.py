@@ -9,7 +9,7 @@ from sqlalchemy import BigInteger, Connection, bindparam, func, literal_column, 
 from twistedkv.slices import in_slices
 from twistedkv.storage.backend import pack
 from twistedkv.storage.previous import PreviousRow
-from twistedkv.storage.sql.dialect import Dialect
+from twistedkv.storage.sql.dialect import SeekingDialect
 from twistedkv.storage.sql.schema import key_revisions, revisions
 
 _REVISIONS_PER_SELECT = 500  # SQLite before 3.32 allowed 999 parameters
@@ -18,7 +18,7 @@ _REVISIONS_PER_SELECT = 500  # SQLite before 3.32 allowed 999 parameters
 class PreviousRows:
     """Finds the previous row of each row with one seek in ``key_revisions``, which must be up to date."""
 
-    def __init__(self, dialect: Dialect) -> None:
+    def __init__(self, dialect: SeekingDialect) -> None:
         later, indexed, old = revisions.alias("later"), key_revisions.c, revisions.c
         transaction = later.c.revision - later.c.revision % literal_column(str(pack(1)), BigInteger)
         newest_before = (

@@ -6,13 +6,14 @@ from itertools import starmap
 from operator import ne
 from typing import NamedTuple
 
-from sqlalchemy import Connection, exists, func, inspect, not_, or_, select
+from sqlalchemy import Connection, column, exists, func, inspect, not_, or_, select, table
 
 from twistedkv.storage.backend import BackendError, Bucket, RevisionRow, RevisionTime
 from twistedkv.storage.paging import Page
 from twistedkv.storage.sql.commits import MARK
-from twistedkv.storage.sql.dialect import NO_LIMIT, Dialect
+from twistedkv.storage.sql.dialect import NO_LIMIT, Dialect, SeekingDialect
 from twistedkv.storage.sql.longkeys import restore
+from twistedkv.storage.sql.plain import PlainRowPages
 from twistedkv.storage.sql.rows import RowPages
 from twistedkv.storage.sql.schema import (
     buckets,
@@ -59,7 +60,7 @@ class SQLReader:
         dialect.begin_reading(connection, sorted(self._tables))
         self.version = connection.execute(select(schema_version.c.version)).scalar_one()
         check_version(dialect.display_url, self.version)
-        self._rows = RowPages(dialect)
+        self._rows = RowPages(dialect) if isinstance(dialect, SeekingDialect) else PlainRowPages(dialect)
         self._times = RevisionTimes()
 
     def missing_tables(self) -> list[str]:
@@ -91,7 +92,7 @@ class SQLReader:
         name = self._table_of(bucket)
         if name not in self._tables:  # schema 1 had no v2 store
             return {}
-        rows = self._connection.exec_driver_sql(f'SELECT key, value FROM "{name}"').cursor.fetchall()
+        rows = self._dialect.rows(self._connection, select(table(name, column("key"), column("value"))), {})
         found = dict(starmap(restore, rows))
         if bucket is Bucket.META:
             found.pop(MARK, None)
@@ -127,7 +128,8 @@ class SQLReader:
             return 0
         entry = key_revisions.c
         differs = or_(*map(ne, entry[2:], entries_of_rows.selected_columns[2:]))
-        row = exists().where(revisions.c.revision == entry.revision, revisions.c.key == entry.key, differs)
+        is_same = self._dialect.indexed(revisions.c.key) == entry.key
+        row = exists().where(revisions.c.revision == entry.revision, is_same, differs)
         return self._connection.execute(select(func.count()).select_from(key_revisions).where(row)).scalar_one()
 
     def _table_of(self, bucket: Bucket) -> str:

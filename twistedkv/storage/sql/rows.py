@@ -9,7 +9,7 @@ from sqlalchemy import BigInteger, Connection, LargeBinary, Text, and_, bindpara
 
 from twistedkv.storage.backend import RevisionRow
 from twistedkv.storage.paging import Page, take_page
-from twistedkv.storage.sql.dialect import NO_LIMIT, Dialect, Query, constant
+from twistedkv.storage.sql.dialect import NO_LIMIT, Query, SeekingDialect, constant
 from twistedkv.storage.sql.schema import key_revisions, revisions
 
 REVISIONS_PER_SELECT = 1_000
@@ -18,7 +18,7 @@ REVISIONS_PER_SELECT = 1_000
 class RowPages:
     """The queries, built once, for the functions of :mod:`twistedkv.storage.paging`. They work with every schema."""
 
-    def __init__(self, dialect: Dialect) -> None:
+    def __init__(self, dialect: SeekingDialect) -> None:
         self._dialect = dialect
         revision = revisions.c.revision
         first, last, compacted, limit = (

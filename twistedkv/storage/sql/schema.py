@@ -15,9 +15,9 @@ from sqlalchemy import (
     BigInteger,
     Boolean,
     Column,
-    ColumnElement,
     Connection,
     Index,
+    Insert,
     Integer,
     LargeBinary,
     MetaData,
@@ -29,22 +29,21 @@ from sqlalchemy import (
     func,
     insert,
     inspect,
-    literal_column,
     select,
     text,
     update,
 )
-from sqlalchemy.exc import DBAPIError, OperationalError
 from sqlalchemy.schema import CreateColumn
 from twisted.logger import Logger
 
 from twistedkv.storage.backend import BackendError, Bucket
 from twistedkv.storage.columns import FIELDS
+from twistedkv.storage.sql.dialect import Dialect, constant, dialect_of
 
 VERSION = 5
 Migration = Callable[[Connection], None]
 
-# An index entry in PostgreSQL can have at most 2,704 bytes, but a key 1 MiB: only the beginning of each key is indexed.
+# On database servers an index entry can have a few KiB, but a key 1 MiB: only the beginning of each key is indexed.
 HEAD_BYTES = 1024
 DELETED = -1  # key_revisions.value_bytes of a tombstone
 MIGRATED_ROWS = 1_000_000  # per statement and line in the log; takes a few seconds
@@ -53,18 +52,12 @@ MIGRATED_RECORDS = 500  # per query
 _log = Logger()
 
 
-def head(key: ColumnElement[bytes]) -> ColumnElement[bytes]:
-    """The part of ``key`` that PostgreSQL indexes, with literals because its planner needs them."""
-    return func.substring(key, literal_column("1"), literal_column(str(HEAD_BYTES)))
-
-
 metadata = MetaData()
 
 revisions = Table(
     "revisions",
     metadata,
-    # In SQLite an INTEGER PRIMARY KEY is the rowid itself: rows are stored in revision order without a second B-tree.
-    Column("revision", BigInteger().with_variant(Integer, "sqlite"), primary_key=True, autoincrement=False),
+    Column("revision", BigInteger, primary_key=True, autoincrement=False),
     Column("key", LargeBinary, nullable=False),
     Column("create_revision", BigInteger, nullable=False),
     Column("version", BigInteger, nullable=False),
@@ -83,31 +76,32 @@ key_revisions = Table(
     Column("version", BigInteger, nullable=False, server_default=text("0")),
     Column("lease", BigInteger, nullable=False, server_default=text("0")),
     Column("value_bytes", Integer, nullable=False, server_default=text("0")),
-    PrimaryKeyConstraint("key", "revision").ddl_if(dialect="sqlite"),
-    sqlite_with_rowid=False,
+    PrimaryKeyConstraint("key", "revision"),
 )
-Index("key_revisions_head", head(key_revisions.c.key), key_revisions.c.revision).ddl_if(dialect="postgresql")
 
 # Of the tables that have more columns now.
 _FIRST_COLUMNS = {key_revisions.name: ("key", "revision")} | {
     f"bucket_{each.value}": ("key", "value") for each in FIELDS
 }
 
-# The entry of key_revisions for each row. In SQLite, the column tombstone is stored after the value, so reading it
-# would visit all pages of a large value.
+# The entry of key_revisions for each row. The column tombstone is stored after the value, so reading it may
+# visit all pages of a large value.
 _length = func.length(revisions.c.value)
 entries_of_rows = select(
     *revisions.c["key", "revision", "create_revision", "version", "lease"],
     case((_length > 0, _length), (revisions.c.tombstone, DELETED), else_=0),
 )
-# In key order, so that all new entries of an index page are written together.
-index_rows = insert(key_revisions).from_select(
-    key_revisions.c.keys(),
-    entries_of_rows.where(
-        revisions.c.revision > bindparam("after", type_=BigInteger),
-        revisions.c.revision <= bindparam("last", type_=BigInteger),
-    ).order_by(revisions.c.key, revisions.c.revision),
-)
+
+
+def index_rows(dialect: Dialect) -> Insert:
+    """The statement that adds the entries of the rows after the parameter ``after``, up to ``last``."""
+    key, revision = dialect.indexed(revisions.c.key), revisions.c.revision
+    after, last = (bindparam(name, type_=BigInteger) for name in ("after", "last"))
+    entries = entries_of_rows.with_only_columns(key, *entries_of_rows.selected_columns[1:])
+    # In key order, so that all new entries of an index page are written together.
+    ordered = entries.where(revision > after, revision <= last).order_by(key, revision)
+    return insert(key_revisions).from_select(key_revisions.c.keys(), ordered)
+
 
 buckets: Mapping[Bucket, Table] = {
     bucket: Table(
@@ -127,7 +121,7 @@ revision_times = Table(  # when each revision was reached: a row for each second
     "revision_times",
     metadata,
     # The first main revision of that second. The next row tells where it ended.
-    Column("revision", BigInteger().with_variant(Integer, "sqlite"), primary_key=True, autoincrement=False),
+    Column("revision", BigInteger, primary_key=True, autoincrement=False),
     Column("second", BigInteger, nullable=False),  # Unix time; higher than in the row before
 )
 Index("revision_times_second", revision_times.c.second)
@@ -151,9 +145,27 @@ authority = Table(  # a single row, and only if twistedkv.app.pki.shared has cre
 )
 
 
+def create_tables(connection: Connection, tables: Iterable[Table]) -> None:
+    """Create those of the tables and their indexes that are missing, with the types of the connection's database."""
+    for table in tables:
+        adapted = _adapted(connection, table)
+        adapted.create(connection, checkfirst=True)
+        if not dialect_of(connection).has_transactional_ddl:
+            for index in adapted.indexes:
+                index.create(connection, checkfirst=True)
+
+
+def _adapted(connection: Connection, table: Table) -> Table:
+    dialect, copy = dialect_of(connection), table.to_metadata(MetaData())
+    for column in copy.c:
+        column.type = dialect.column_type(column)
+    dialect.adapt(copy)
+    return copy
+
+
 def _add_directory(connection: Connection) -> None:
     """Version 2 added the tables of the v2 store."""
-    metadata.create_all(connection, [buckets[Bucket.DIRECTORY], buckets[Bucket.DIRECTORY_EVENTS]])
+    create_tables(connection, [buckets[Bucket.DIRECTORY], buckets[Bucket.DIRECTORY_EVENTS]])
 
 
 def _rename_buckets(connection: Connection) -> None:
@@ -162,21 +174,8 @@ def _rename_buckets(connection: Connection) -> None:
     for bucket, table in buckets.items():
         # After version 1, the tables of the v2 store are new. One with the former name belongs to another program.
         if bucket.value in existing and table.name not in existing:
-            _rename(connection, bucket.value, table.name)
-    metadata.create_all(connection, [revision_times, view_queries])
-
-
-def _rename(connection: Connection, name: str, new_name: str) -> None:
-    statement = f'ALTER TABLE "{name}" RENAME TO "{new_name}"'
-    try:
-        connection.exec_driver_sql(statement)
-    except OperationalError:
-        if connection.dialect.name != "sqlite":
-            raise
-        # SQLite also renames the table in other programs' views, which fails if any of them is invalid.
-        connection.exec_driver_sql("PRAGMA legacy_alter_table = ON")
-        connection.exec_driver_sql(statement)
-        connection.exec_driver_sql("PRAGMA legacy_alter_table = OFF")
+            dialect_of(connection).rename_table(connection, bucket.value, table.name)
+    create_tables(connection, [revision_times, view_queries])
 
 
 def _widen_index(connection: Connection) -> None:
@@ -184,8 +183,8 @@ def _widen_index(connection: Connection) -> None:
 
     All entries are written again, which also closes the gaps that the first release left when a server had crashed.
     """
-    name, revision = key_revisions.name, revisions.c.revision
-    connection.exec_driver_sql(f"{'TRUNCATE' if connection.dialect.name == 'postgresql' else 'DELETE FROM'} {name}")
+    dialect, revision = dialect_of(connection), revisions.c.revision
+    dialect.empty(connection, [key_revisions])
     _add_columns(connection, key_revisions)
     total = connection.execute(select(func.count()).select_from(revisions)).scalar_one()
     after = 0
@@ -198,7 +197,7 @@ def _widen_index(connection: Connection) -> None:
         )
         later = select(revision).where(revision > after).order_by(revision)
         last = connection.execute(later.offset(min(MIGRATED_ROWS, total - done) - 1).limit(1)).scalar_one()
-        connection.execute(index_rows, {"after": after, "last": last})
+        connection.execute(index_rows(dialect), {"after": after, "last": last})
         after = last
 
 
@@ -218,7 +217,7 @@ def _add_fields(connection: Connection) -> None:
 def _add_columns(connection: Connection, table: Table) -> None:
     """Add the columns that ``table`` does not have yet."""
     existing = {column["name"] for column in inspect(connection).get_columns(table.name)}
-    for column in table.c:
+    for column in _adapted(connection, table).c:
         if column.name not in existing:
             definition = CreateColumn(column).compile(connection)
             connection.exec_driver_sql(f"ALTER TABLE {table.name} ADD COLUMN {definition}")
@@ -249,7 +248,7 @@ def has_own_table(connection: Connection, name: str, columns: Iterable[str]) -> 
     """
     if not inspect(connection).has_table(name):
         return False
-    if not _has_columns(connection, name, columns):
+    if not has_columns(connection, name, columns):
         raise _name_in_use(connection, name)
     return True
 
@@ -261,9 +260,11 @@ def has_schema(connection: Connection) -> bool:
         BackendError: the tables are missing, and another program uses one of their names.
     """
     inspector = inspect(connection)
+    if not dialect_of(connection).has_transactional_ddl and _is_unfinished(connection):
+        return False
     # Many programs have a table schema_version, even with the same column. A migration would rename their tables.
     if has_own_table(connection, schema_version.name, schema_version.c.keys()) and any(
-        inspector.has_table(table.name) and _has_columns(connection, table.name, _columns_of(table))
+        inspector.has_table(table.name) and has_columns(connection, table.name, columns_of(table))
         for table in (revisions, key_revisions)
     ):
         return True
@@ -271,6 +272,17 @@ def has_schema(connection: Connection) -> bool:
         if inspector.has_table(name):
             raise _name_in_use(connection, name)
     return False
+
+
+def _is_unfinished(connection: Connection) -> bool:
+    """Whether a first start was interrupted: it creates ``revisions`` first, and writes the version last."""
+    names = inspect(connection).get_table_names()
+    return revisions.name in names and all(
+        has_columns(connection, table.name, columns_of(table))
+        and connection.execute(select(constant(1)).select_from(table).limit(1)).first() is None
+        for table in (schema_version, view_queries, *STATE)
+        if table.name in names
+    )
 
 
 def bring_up_to_date(
@@ -282,7 +294,7 @@ def bring_up_to_date(
         BackendError: the database was written by a newer release or by another program, or is incomplete.
     """
     if not has_schema(connection):
-        metadata.create_all(connection)
+        create_tables(connection, metadata.tables.values())
         connection.execute(insert(schema_version).values(version=version))
     found: int | None = connection.execute(select(schema_version.c.version)).scalar()
     if found is None:
@@ -291,73 +303,21 @@ def bring_up_to_date(
             "again"
         )
     check_version(_display_url(connection), found, version)
-    allow_copies(connection)  # first, because a publication would prevent the update below
+    dialect_of(connection).prepare_tables(connection)
     if found < version:
         for table in metadata.tables.values():  # a migration would mistake another program's table for the member's
-            has_own_table(connection, table.name, _columns_of(table))
+            has_own_table(connection, table.name, columns_of(table))
     for step in range(found + 1, version + 1):
         migrations[step](connection)
         connection.execute(update(schema_version).values(version=step))
 
 
-def allow_copies(connection: Connection) -> None:
-    """Make the tables in PostgreSQL work with logical replication and ``pg_dump``, in the caller's transaction.
-
-    Earlier releases can use the changed tables, so this needs no new version of the schema. A failure is only logged,
-    and the next connection tries again: the role may not own a table, or a long backup may be reading it.
-    """
-    if connection.dialect.name != "postgresql":
-        return
-    # In a published table without a primary key or replica identity, PostgreSQL refuses to change or delete rows.
-    tables = connection.exec_driver_sql(
-        "SELECT relname,"
-        " relreplident = 'd' AND NOT EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND indisprimary),"
-        " relrowsecurity AND NOT EXISTS (SELECT FROM pg_policy WHERE polrelid = c.oid)"
-        " FROM pg_class c WHERE relname = ANY(%s) AND relkind = 'r' AND pg_table_is_visible(oid) ORDER BY relname",
-        ([authority.name, key_revisions.name, schema_version.name],),
-    )
-    for name, lacks_identity, hides_rows in tables.fetchall():
-        statements = [f"ALTER TABLE {name} REPLICA IDENTITY FULL"] if lacks_identity else []
-        if name == authority.name and hides_rows:
-            statements += _replace_row_security(connection)
-        if not statements or not _has_columns(connection, name, _columns_of(metadata.tables.get(name, authority))):
-            continue
-        connection.exec_driver_sql("SAVEPOINT copies")
-        try:
-            for statement in statements:
-                connection.exec_driver_sql(statement, execution_options={"no_parameters": True})
-        except DBAPIError as error:
-            connection.exec_driver_sql("ROLLBACK TO SAVEPOINT copies")
-            _log.warn(
-                "cannot prepare table {table} for replication and dumps: {reason}; as its owner, run {statements}",
-                table=name,
-                reason=" ".join(str(error.orig).split()),
-                statements="; ".join(statements),
-            )
-
-
-def _replace_row_security(connection: Connection) -> list[str]:
-    """The statements that protect the CA's key by privileges instead of row security, with which ``pg_dump`` fails.
-
-    Roles that had a privilege on the table, but could not see its row, lose the privilege. Otherwise they would get the
-    key, for example Supabase's role for anonymous requests.
-    """
-    roles = connection.exec_driver_sql(
-        "SELECT DISTINCT coalesce(quote_ident(rolname), 'PUBLIC')"
-        " FROM pg_class c, LATERAL (SELECT relacl UNION ALL SELECT attacl FROM pg_attribute WHERE attrelid = c.oid)"
-        " AS granted (acl), aclexplode(acl) LEFT JOIN pg_roles ON pg_roles.oid = grantee"
-        f" WHERE c.oid = '{authority.name}'::regclass AND grantee <> relowner AND rolbypassrls IS NOT TRUE"
-    ).scalars()
-    revocations = [f"REVOKE ALL ON {authority.name} FROM {role} CASCADE" for role in roles]
-    return [*revocations, f"ALTER TABLE {authority.name} DISABLE ROW LEVEL SECURITY"]
-
-
-def _columns_of(table: Table) -> Iterable[str]:
+def columns_of(table: Table) -> Iterable[str]:
     """The columns that ``table`` has in every version."""
     return _FIRST_COLUMNS.get(table.name, table.c.keys())
 
 
-def _has_columns(connection: Connection, name: str, columns: Iterable[str]) -> bool:
+def has_columns(connection: Connection, name: str, columns: Iterable[str]) -> bool:
     return set(columns) <= {column["name"] for column in inspect(connection).get_columns(name)}
 
 

@@ -17,12 +17,14 @@ from urllib.parse import quote
 
 from sqlalchemy import (
     URL,
+    Column,
     ColumnElement,
     Connection,
     Engine,
     Integer,
     LargeBinary,
     Select,
+    Table,
     Text,
     case,
     cast,
@@ -33,12 +35,13 @@ from sqlalchemy import (
 )
 from sqlalchemy.engine import ExceptionContext
 from sqlalchemy.exc import DatabaseError, OperationalError, SQLAlchemyError
+from sqlalchemy.types import TypeEngine
 from twisted.logger import Logger
 
 from twistedkv.privatefiles import keep_private, opener
 from twistedkv.storage.backend import BackendError, DatabaseInUseError, RevisionRow, Size, SyncFailedError
 from twistedkv.storage.paging import Visit
-from twistedkv.storage.sql.dialect import IN_USE, Dialect, Query, constant
+from twistedkv.storage.sql.dialect import IN_USE, Query, SeekingDialect, constant
 from twistedkv.storage.sql.schema import DELETED, key_revisions
 from twistedkv.storage.sql.views.sqlite import SQLiteExpressions
 from twistedkv.storage.wal.disk import CHECK_THE_DISK, drop_cache
@@ -77,7 +80,7 @@ _USE_JSON = "SELECT 1 FROM json_each('[]')"
 _log = Logger()
 
 
-class SQLite(Dialect):
+class SQLite(SeekingDialect):
     """A file that other programs may read at any time, but only this member writes.
 
     A lock file keeps other members out. To keep other programs from writing, this member holds a write transaction open
@@ -173,6 +176,24 @@ class SQLite(Dialect):
         connection.commit()
         self._checkpoint_if_due(connection)
         self._keep_writers_out(connection)
+
+    def column_type(self, column: Column[Any]) -> TypeEngine[Any]:
+        # An INTEGER PRIMARY KEY is the rowid itself: rows are stored in its order without a second B-tree.
+        is_rowid = isinstance(column.type, Integer) and column.primary_key and len(column.table.primary_key) == 1
+        return Integer() if is_rowid else column.type
+
+    def adapt(self, table: Table) -> None:
+        if table.name == key_revisions.name:
+            table.dialect_kwargs["sqlite_with_rowid"] = False
+
+    def rename_table(self, connection: Connection, name: str, new_name: str) -> None:
+        try:
+            super().rename_table(connection, name, new_name)
+        except OperationalError:
+            # SQLite also renames the table in other programs' views, which fails if any of them is invalid.
+            connection.exec_driver_sql("PRAGMA legacy_alter_table = ON")
+            super().rename_table(connection, name, new_name)
+            connection.exec_driver_sql("PRAGMA legacy_alter_table = OFF")
 
     def visit_rows(self, connection: Connection, first: int, last: int, visit: Visit) -> bool:
         # For a function, sqlite3 takes the interpreter lock once; for a row of a result, once for each column.

@@ -1,0 +1,308 @@
+"""The queries that any SQL database answers from its indexes: every bound in them is a parameter.
+
+Many databases read a whole table when the bound of a subquery comes from an outer row. So where the queries for a
+:class:`~twistedkv.storage.sql.dialect.SeekingDialect` have such a subquery, these ask twice and decide in Python.
+Each class has the methods of its namesake without "Plain". Keys in ``key_revisions`` are compared in the form that
+:meth:`~twistedkv.storage.sql.dialect.Dialect.indexed` gives them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import cache
+from itertools import pairwise
+from operator import itemgetter
+from typing import Any
+
+from sqlalchemy import (
+    BigInteger,
+    ColumnElement,
+    Connection,
+    Executable,
+    and_,
+    bindparam,
+    case,
+    delete,
+    func,
+    or_,
+    select,
+)
+
+from twistedkv.slices import in_slices
+from twistedkv.storage.backend import FROM_KEY, MAX_MAIN, RevisionRow, main_of, pack
+from twistedkv.storage.paging import KeyColumns, Page, take_page
+from twistedkv.storage.previous import PreviousRow
+from twistedkv.storage.sql import compaction
+from twistedkv.storage.sql.dialect import NO_LIMIT, Dialect, Query, constant
+from twistedkv.storage.sql.pages import PART_ENTRIES, SAMPLE_ENTRIES, after_prefix
+from twistedkv.storage.sql.schema import DELETED, key_revisions, revision_times, revisions
+from twistedkv.storage.sql.times import RevisionTimes
+
+ROWS_PER_SELECT = 500
+FIRST_ROWS = 64  # of a page, which a few large ones may fill
+SMALL_BYTES = 32 << 10  # a larger row gets a query of its own, because drivers receive all rows of a query at once
+TERMS = (1, 8, 64)  # per statement; see _Repeated
+
+_row, _entry, _time = revisions.c, key_revisions.c, revision_times.c
+_first, _last, _limit = (bindparam(name, type_=BigInteger) for name in ("first", "last", "limit"))
+_wanted: ColumnElement[Any] = bindparam("wanted", expanding=True)
+_size = func.length(_row.key) + func.length(_row.value)
+
+
+class _Repeated:
+    """A statement with the same term for each of many tuples of parameters, which saves round trips."""
+
+    def __init__(self, names: str, term: Callable[..., Any], statement: Callable[..., Executable] = select) -> None:
+        self._names = names.split()
+        self._statement = cache(
+            lambda count: statement(*(term(*(bindparam(f"{name}_{n}") for name in self._names)) for n in range(count)))
+        )
+
+    def run(self, connection: Connection, asked: Sequence[tuple[object, ...]]) -> list[Any]:
+        """Run it for all tuples. Returns the value of each term if the statement is a query."""
+        answers: list[Any] = []
+        for some in in_slices(asked, TERMS[-1]):
+            count = next(count for count in TERMS if count >= len(some))
+            values = {
+                f"{name}_{n}": some[n % len(some)][at] for n in range(count) for at, name in enumerate(self._names)
+            }
+            result = connection.execute(self._statement(count), values)
+            answers += result.one()[: len(some)] if result.returns_rows else ()
+        return answers
+
+
+def _scalar(value: ColumnElement[Any], *conditions: ColumnElement[bool]) -> ColumnElement[Any]:
+    return select(value).where(*conditions).scalar_subquery()
+
+
+_newest = _Repeated(
+    "k last", lambda k, last: _scalar(func.max(_entry.revision), _entry.key == k, _entry.revision <= last)
+)
+_unindex = _Repeated(
+    "k after last",
+    lambda key, after, last: and_(_entry.key == key, _entry.revision > after, _entry.revision <= last),
+    lambda *terms: delete(key_revisions).where(or_(*terms)),
+)
+_next_row = _Repeated("first", lambda first: _scalar(func.min(_row.revision), _row.revision >= first))
+_time_before = _Repeated("last", lambda last: _scalar(func.max(_time.revision), _time.revision <= last))
+_time_after = _Repeated("after", lambda after: _scalar(func.min(_time.revision), _time.revision > after))
+_second_after = _Repeated("after", lambda after: _scalar(func.min(_time.second), _time.second > after))
+
+
+def _among(connection: Connection, query: Query, wanted: Iterable[int | None]) -> dict[int, Any]:
+    """The rows of ``query`` for the numbers in its parameter ``wanted``, by their first column."""
+    numbers = sorted({number for number in wanted if number is not None})
+    parts = (connection.execute(query, {"wanted": some}) for some in in_slices(numbers, ROWS_PER_SELECT))
+    return {row[0]: row for part in parts for row in part.all()}
+
+
+def _in_order(query: Query) -> Query:
+    return query.where(_row.revision >= _first, _row.revision <= _last).order_by(_row.revision).limit(_limit)
+
+
+class PlainKeyPages:
+    """Reads a range in parts of a limited number of entries, and skips the history of a key that fills a part."""
+
+    def __init__(self, dialect: Dialect) -> None:
+        self._dialect = dialect
+        self._head_bytes = dialect.head_bytes or NO_LIMIT
+        entries = select(*_entry["revision", "key", "create_revision", "version", "lease", "value_bytes"])
+        entries = entries.where(_entry.value_bytes != constant(DELETED))
+        of_key = _entry.key == bindparam("start")
+        newest = select(func.max(_entry.revision)).where(of_key, _entry.revision <= _last).correlate(None)
+        self._of_key = entries.where(of_key, _entry.revision == newest.scalar_subquery())
+        self._whole_keys = select(_row.revision, _row.key).where(_row.revision.in_(_wanted))
+        self._queries = {}  # by whether the range has no end
+        for is_endless in (False, True):
+            within = [_entry.key >= bindparam("start"), *([] if is_endless else [_entry.key < bindparam("end")])]
+            later = select(_entry.key).where(*within).order_by(_entry.key).limit(1).offset(_limit)
+            groups = select(_entry.key, func.max(_entry.revision).label("revision"))
+            # The limit keeps the database from running the subquery again for each entry.
+            found = groups.where(*within, _entry.revision <= _last).group_by(_entry.key).limit(NO_LIMIT).subquery()
+            live = entries.join(found, and_(_entry.key == found.c.key, _entry.revision == found.c.revision))
+            live = live.where(*within)
+            self._queries[is_endless] = later, live, live.with_only_columns(func.count())
+
+    def columns(self, connection: Connection, key: bytes, range_end: bytes | None, last: int, limit: int) -> KeyColumns:
+        found = KeyColumns.of(())
+        for query, _, bounds in self._parts(connection, key, range_end, last):
+            part = KeyColumns.of(self._live(connection, query, bounds, key, range_end))
+            for column, more in zip(found, part, strict=True):
+                column.extend(more[: (limit or NO_LIMIT) - len(column)])  # type: ignore[attr-defined]
+            if limit and len(found.keys) == limit:
+                break
+        return found
+
+    def count(self, connection: Connection, key: bytes, range_end: bytes | None, last: int) -> int:
+        is_exact = max(len(key), len(range_end or b"")) < self._head_bytes
+        return sum(
+            connection.execute(count, bounds).scalar_one()
+            if is_exact and count is not None
+            else len(self._live(connection, query, bounds, key, range_end))
+            for query, count, bounds in self._parts(connection, key, range_end, last)
+        )
+
+    def _parts(
+        self, connection: Connection, key: bytes, range_end: bytes | None, last: int
+    ) -> Iterator[tuple[Query, Query | None, dict[str, object]]]:
+        """The queries for each part's live entries and their number. Keys with the same head are in the same part."""
+        head_bytes, span = self._head_bytes, SAMPLE_ENTRIES
+        if range_end is None and len(key) <= head_bytes:
+            yield self._of_key, None, {"start": key, "last": last}
+            return
+        start: bytes | None = key[:head_bytes]
+        end = key + b"\0" if range_end is None else None if range_end == FROM_KEY else range_end
+        if end is not None and len(end) > head_bytes:
+            end = after_prefix(end[:head_bytes])
+        while start is not None and (end is None or start < end):
+            later = connection.execute(self._queries[end is None][0], {"start": start, "end": end, "limit": span})
+            stop = end if (entry := later.scalar()) is None else entry[:head_bytes]
+            if stop == start and len(start) < head_bytes:
+                yield self._of_key, None, {"start": start, "last": last}
+                start, span = start + b"\0", SAMPLE_ENTRIES
+                continue
+            stop = after_prefix(start) if stop == start else stop
+            _, live, count = self._queries[stop is None]
+            yield live, count, {"start": start, "end": stop, "last": last}
+            start, span = stop, min(2 * span, PART_ENTRIES)
+
+    def _live(
+        self, connection: Connection, query: Query, bounds: dict[str, object], key: bytes, range_end: bytes | None
+    ) -> list[tuple[Any, ...]]:
+        """The entries of a part that are in the range, with their whole keys, in order."""
+        rows = self._dialect.rows(connection, query, bounds)
+        if whole := _among(connection, self._whole_keys, (row[0] for row in rows if len(row[1]) >= self._head_bytes)):
+            end = key + b"\0" if range_end is None else range_end
+            rows = [(*whole.get(row[0], row[:2]), *row[2:]) for row in rows]
+            rows = [row for row in rows if key <= row[1] and (range_end == FROM_KEY or row[1] < end)]
+        return sorted(rows, key=itemgetter(1))
+
+
+class PlainRowPages:
+    """Reads rows a few at a time, and large ones singly, so that little is read beyond the end of a page."""
+
+    def __init__(self, dialect: Dialect) -> None:
+        self._dialect = dialect
+        self._keys = cache(lambda: PlainKeyPages(dialect))
+        is_small = _size <= constant(SMALL_BYTES)
+        small = select(*(case((is_small, each)) if each.name in ("key", "value") else each for each in _row))
+        self._scan = _in_order(small)
+        self._rows = small.where(_row.revision.in_(_wanted)).order_by(_row.revision)
+        self._large = select(revisions).where(_row.revision == _first)
+        self._heads = _in_order(select(_row.revision, dialect.indexed(_row.key), _row.tombstone))
+
+    def scan(self, connection: Connection, first: int, last: int, limit: int, limit_bytes: int) -> Page:
+        parts = self._parts(connection, self._scan, first, last, limit)
+        return take_page((self._whole(connection, row) for part in parts for row in part), limit, limit_bytes)
+
+    def surviving(
+        self, connection: Connection, first: int, last: int, compacted: int, limit: int, limit_bytes: int
+    ) -> Page:
+        def rows() -> Iterator[RevisionRow]:
+            for part in self._parts(connection, self._heads, first, last, NO_LIMIT):
+                kept = _kept(connection, [head for head in part if head[0] <= compacted], last)
+                yield from self._read(connection, [each for each, *_ in part if each > compacted or each in kept])
+
+        return take_page(rows(), limit, limit_bytes)
+
+    def rows(self, connection: Connection, revisions: Sequence[int], limit_bytes: int) -> Page:
+        return take_page(self._read(connection, sorted(set(revisions))), NO_LIMIT, limit_bytes)
+
+    def key_at(self, connection: Connection, key: bytes, last: int) -> list[RevisionRow]:
+        return list(self._read(connection, self._keys().columns(connection, key, None, last, 1).revisions))
+
+    def _parts(
+        self, connection: Connection, query: Query, first: int, last: int, limit: int
+    ) -> Iterator[list[tuple[Any, ...]]]:
+        count = min(limit, FIRST_ROWS)
+        while count > 0:
+            yield (part := self._dialect.rows(connection, query, {"first": first, "last": last, "limit": count}))
+            if len(part) < count or part[-1][0] == last:
+                return
+            first, limit = part[-1][0] + 1, limit - count
+            count = min(limit, ROWS_PER_SELECT)
+
+    def _read(self, connection: Connection, wanted: Sequence[int]) -> Iterator[RevisionRow]:
+        for some in filter(None, (wanted[:FIRST_ROWS], *in_slices(wanted[FIRST_ROWS:], ROWS_PER_SELECT))):
+            for row in self._dialect.rows(connection, self._rows, {"wanted": some}):
+                yield self._whole(connection, row)
+
+    def _whole(self, connection: Connection, row: tuple[Any, ...]) -> RevisionRow:
+        if row[1] is None:
+            (row,) = self._dialect.rows(connection, self._large, {"first": row[0]})
+        return RevisionRow._make(row)
+
+
+def _kept(connection: Connection, heads: Sequence[tuple[Any, ...]], last: int) -> set[int]:
+    """Those of these ascending revisions, each with its key and tombstone, that are puts not replaced up to ``last``."""
+    latest = {key: (revision, is_tombstone) for revision, key, is_tombstone, *_ in heads}
+    puts = {key: revision for key, (revision, is_tombstone) in latest.items() if not is_tombstone}
+    newest = _newest.run(connection, [(key, last) for key in puts])
+    return {revision for revision, found in zip(puts.values(), newest, strict=True) if (found or 0) <= revision}
+
+
+class PlainCompaction:
+    """Looks up each key of a step once, and deletes by primary key."""
+
+    def __init__(self, dialect: Dialect) -> None:
+        self._dialect = dialect
+        self._heads = _in_order(select(_row.revision, dialect.indexed(_row.key), _row.tombstone, _size))
+        self._drop = delete(revisions).where(_row.revision.in_(_wanted))
+
+    def step(self, connection: Connection, compacted: int, after: int, limit: int) -> tuple[int, int]:
+        heads: list[tuple[Any, ...]] = []
+        stop, size_bytes, limit = after, 0, min(limit, compaction.STEP_KEYS)
+        while len(heads) < limit and size_bytes < compaction.STEP_BYTES:
+            count = min(limit - len(heads), ROWS_PER_SELECT if heads else FIRST_ROWS)
+            part = self._dialect.rows(connection, self._heads, {"first": stop + 1, "last": compacted, "limit": count})
+            heads += part
+            stop, size_bytes = part[-1][0] if part else stop, size_bytes + sum(head[-1] for head in part)
+            if len(part) < count or stop == compacted:
+                break
+        kept = _kept(connection, heads, compacted)
+        dropped = {revision: key for revision, key, *_ in heads if revision not in kept}
+        last_dropped = {key: revision for revision, key in dropped.items()}
+        _unindex.run(connection, [(key, after, revision) for key, revision in last_dropped.items()])
+        for some in in_slices(list(dropped), ROWS_PER_SELECT):
+            connection.execute(self._drop, {"wanted": some})
+        return len(dropped), stop if heads else 0
+
+
+class PlainPreviousRows:
+    """Finds the keys of the rows, then their previous entries, and then the lengths of those."""
+
+    def __init__(self, dialect: Dialect) -> None:
+        self._keys = select(_row.revision, dialect.indexed(_row.key)).where(_row.revision.in_(_wanted))
+        self._puts = select(_row.revision, func.length(_row.value)).where(_row.revision.in_(_wanted), ~_row.tombstone)
+
+    def find(self, connection: Connection, wanted: Sequence[int]) -> dict[int, PreviousRow]:
+        later = _among(connection, self._keys, wanted)
+        before = _newest.run(connection, [(key, pack(main_of(revision)) - 1) for revision, key in later.values()])
+        puts = _among(connection, self._puts, before)
+        return {revision: PreviousRow(*puts[old]) for revision, old in zip(later, before, strict=True) if old in puts}
+
+
+class PlainRevisionTimes(RevisionTimes):
+    """Replaces the queries that have a subquery for each row."""
+
+    def seconds(self, connection: Connection, revisions: Sequence[int]) -> list[int]:
+        rows = _next_row.run(connection, [(pack(min(main, MAX_MAIN)),) for main in revisions])
+        firsts = _time_before.run(connection, [(main,) for main in revisions])
+        times = _among(connection, select(revision_times).where(_time.revision.in_(_wanted)), firsts)
+        return [
+            times[first].second if first in times and row is not None and main_of(row) == main else 0
+            for main, row, first in zip(revisions, rows, firsts, strict=True)
+        ]
+
+    def first_after(self, connection: Connection, seconds: Sequence[int]) -> list[int]:
+        later = _second_after.run(connection, [(second,) for second in seconds])
+        times = _among(connection, select(_time.second, _time.revision).where(_time.second.in_(_wanted)), later)
+        return [times[second].revision if second in times else 0 for second in later]
+
+    def drop_unused(self, connection: Connection, first: int, last: int) -> None:
+        (begin,), (end,) = _time_before.run(connection, [(first,)]), _time_after.run(connection, [(last,)])
+        spans = list(pairwise(time[0] for time in self.scan(connection, begin or 0, end or last, NO_LIMIT)))
+        rows = _next_row.run(connection, [(pack(main),) for main, _ in spans])
+        unused = [main for (main, stop), row in zip(spans, rows, strict=True) if row is None or row >= pack(stop)]
+        for some in in_slices(unused, ROWS_PER_SELECT):
+            connection.execute(delete(revision_times).where(_time.revision.in_(some)))
