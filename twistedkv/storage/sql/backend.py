@@ -395,7 +395,7 @@ class SQLBackend:
         try:
             with self._dialect.transaction(connection):
                 bring_up_to_date(connection)
-            with self._dialect.transaction(connection):  # a new one, because creating a table may have ended the first
+            with self._dialect.transaction(connection):  # creating a table may have ended the first one
                 if self._commits is not None:
                     for batch in self._commits.resume(connection):
                         self._write_batch(connection, batch)

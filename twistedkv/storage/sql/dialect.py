@@ -58,12 +58,6 @@ def constant(number: int) -> ColumnElement[int]:
     return literal_column(str(number), Integer)
 
 
-def dialect_of(connection: Connection) -> Dialect:
-    """The dialect whose engine has made this connection."""
-    dialect: Dialect = connection.get_execution_options()["twistedkv"]
-    return dialect
-
-
 class Dialect(ABC):
     """A type of database.
 
@@ -104,7 +98,7 @@ class Dialect(ABC):
             paramstyle=self.paramstyle,
             connect_args=connect_args or self.connect_args,
             hide_parameters=True,  # keep users' data out of error messages
-            execution_options={"display_url": self.display_url, "twistedkv": self},  # see dialect_of()
+            execution_options={"display_url": self.display_url, "twistedkv": self},  # see schema.dialect_of()
         )
         event.listen(engine, "connect", connected)
         return engine
@@ -189,10 +183,10 @@ class Dialect(ABC):
         """The type to create a column with. Bytes must have room for several MiB, and must be compared bytewise."""
         return column.type
 
-    def adapt(self, table: Table) -> None:
+    def adapt(self, table: Table) -> None:  # noqa: B027
         """Change the options or indexes of a table that is about to be created. It is a copy."""
 
-    def prepare_tables(self, connection: Connection) -> None:
+    def prepare_tables(self, connection: Connection) -> None:  # noqa: B027
         """Called for each new connection, in a transaction, when the tables exist but may still need a migration."""
 
     def rename_table(self, connection: Connection, name: str, new_name: str) -> None:

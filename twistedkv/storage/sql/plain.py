@@ -234,7 +234,7 @@ class PlainRowPages:
 
 
 def _kept(connection: Connection, heads: Sequence[tuple[Any, ...]], last: int) -> set[int]:
-    """Those of these ascending revisions, each with its key and tombstone, that are puts not replaced up to ``last``."""
+    """The puts among these rows (revision, key, tombstone) that no row up to ``last`` has replaced."""
     latest = {key: (revision, is_tombstone) for revision, key, is_tombstone, *_ in heads}
     puts = {key: revision for key, (revision, is_tombstone) in latest.items() if not is_tombstone}
     newest = _newest.run(connection, [(key, last) for key in puts])

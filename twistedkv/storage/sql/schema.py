@@ -10,6 +10,7 @@ listed and counted without reading ``revisions``.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
+from typing import TYPE_CHECKING
 
 from sqlalchemy import (
     BigInteger,
@@ -38,7 +39,9 @@ from twisted.logger import Logger
 
 from twistedkv.storage.backend import BackendError, Bucket
 from twistedkv.storage.columns import FIELDS
-from twistedkv.storage.sql.dialect import Dialect, constant, dialect_of
+
+if TYPE_CHECKING:
+    from twistedkv.storage.sql.dialect import Dialect
 
 VERSION = 5
 Migration = Callable[[Connection], None]
@@ -143,6 +146,12 @@ authority = Table(  # a single row, and only if twistedkv.app.pki.shared has cre
     Column("certificate", LargeBinary, nullable=False),
     Column("key", LargeBinary, nullable=False),
 )
+
+
+def dialect_of(connection: Connection) -> Dialect:
+    """The dialect whose engine has made this connection."""
+    dialect: Dialect = connection.get_execution_options()["twistedkv"]
+    return dialect
 
 
 def create_tables(connection: Connection, tables: Iterable[Table]) -> None:
@@ -279,7 +288,7 @@ def _is_unfinished(connection: Connection) -> bool:
     names = inspect(connection).get_table_names()
     return revisions.name in names and all(
         has_columns(connection, table.name, columns_of(table))
-        and connection.execute(select(constant(1)).select_from(table).limit(1)).first() is None
+        and connection.execute(select(table.c[0]).limit(1)).first() is None
         for table in (schema_version, view_queries, *STATE)
         if table.name in names
     )
