@@ -89,7 +89,7 @@ def _select(source: FromClause, **columns: Value) -> Select[Any]:
 def _keys(sql: Expressions) -> Select[Any]:
     row, change = revisions.c, _change.c
     not_indexed = select(sql.entry_key(row.key), row.revision).where(row.revision > sql.bound(_last_indexed(sql)))
-    entry = union_all(select(key_revisions.c["key", "revision"]), not_indexed).subquery("entry").c
+    entry = union_all(select(*key_revisions.c["key", "revision"]), not_indexed).subquery("entry").c
     last = func.max(entry.revision)
     # In order of revision, so that the rows of a large table are read from the disk one after the other.
     newest = (
