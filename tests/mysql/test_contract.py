@@ -7,6 +7,7 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.mysql import OnMySQL
+from tests.support.storage.copying import CopyCases
 from tests.support.storage.previous import PreviousRowsCase
 from twistedkv.storage.backend import Batch, pack
 from twistedkv.storage.contract import EVERYTHING, FROM_KEY, BackendContract, put
@@ -38,3 +39,7 @@ class ContractTests(OnMySQL, BackendContract, SynchronousTestCase):
 
 class PreviousRowsTests(OnMySQL, PreviousRowsCase, SynchronousTestCase):
     """The rows that other rows have replaced."""
+
+
+class CopyTests(OnMySQL, CopyCases, SynchronousTestCase):
+    """Copies from and to other databases."""

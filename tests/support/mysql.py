@@ -11,8 +11,8 @@ import os
 import shutil
 import subprocess
 import time
-from collections.abc import Sequence
-from contextlib import closing
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, closing, contextmanager
 from functools import cache
 from pathlib import Path
 from tempfile import mkdtemp
@@ -43,15 +43,16 @@ class Server:
 
     Args:
         settings: options of the server.
+        data: a data directory to copy; by default, that of a new server.
     """
 
-    def __init__(self, settings: Sequence[str] = UNSAFE) -> None:
+    def __init__(self, settings: Sequence[str] = UNSAFE, data: Path | None = None) -> None:
         self.settings = settings
         self.directory = Path(mkdtemp(prefix="twistedkv-mysql-"))
         self.data, self.socket = self.directory / "data", self.directory / "socket"
         (self.port,) = free_ports(1)
         self.url = f"mysql://root@127.0.0.1:{self.port}/mysql"
-        shutil.copytree(_empty_data(), self.data)
+        shutil.copytree(data or _empty_data(), self.data)
         self.start()
 
     def start(self) -> None:
@@ -80,6 +81,36 @@ class Server:
         """Stop it, if it runs, and delete everything."""
         self.kill()
         shutil.rmtree(self.directory)
+
+
+@contextmanager
+def galera(count: int = 3) -> Iterator[list[Server]]:
+    """Run the nodes of a Galera cluster. A killed node joins again with ``start``, if the others have a quorum."""
+    provider = next(Path("/usr/lib").glob("*/libgalera_smm.so"), None) or require("garbd", package="galera-4")
+    ports = free_ports(3 * count)
+    peers = ",".join(f"127.0.0.1:{port}" for port in ports[:count])
+
+    def settings(node: int) -> list[str]:
+        group, increments, snapshots = (f"127.0.0.1:{port}" for port in ports[node::count])
+        options = f"gmcast.listen_addr=tcp://{group};ist.recv_addr={increments};ist.recv_bind=127.0.0.1;gcache.size=64M"
+        return [
+            *(*UNSAFE, "--binlog-format=ROW", "--wsrep-on=ON", f"--wsrep-provider={provider}"),
+            *(f"--wsrep-node-address={group}", f"--wsrep-cluster-address=gcomm://{peers}"),
+            *(f"--wsrep-sst-receive-address={snapshots}", f"--wsrep-provider-options={options}"),
+        ]
+
+    with ExitStack() as stack:
+        nodes = [first := Server([*settings(0), "--wsrep-new-cluster"])]
+        stack.callback(first.remove)
+        first.process.terminate()  # nodes that begin with a copy of its data need no transfer by rsync
+        first.process.wait(WAIT_S)
+        seed = Path(shutil.copytree(first.data, first.directory / "seed"))
+        first.start()
+        first.settings = settings(0)
+        for node in range(1, count):
+            nodes.append(Server(settings(node), seed))
+            stack.callback(nodes[-1].remove)
+        yield nodes
 
 
 def _program() -> str:
