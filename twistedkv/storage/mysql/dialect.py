@@ -20,6 +20,7 @@ from twisted.logger import Logger
 from twistedkv.storage.backend import BackendError, DatabaseInUseError, DatabaseUnavailableError, Size
 from twistedkv.storage.mysql import advice
 from twistedkv.storage.mysql.url import MySQLURL
+from twistedkv.storage.mysql.views import MySQLExpressions
 from twistedkv.storage.sql.dialect import IN_USE, Dialect, constant
 from twistedkv.storage.sql.schema import HEAD_BYTES, STATE, key_revisions, metadata
 
@@ -65,6 +66,7 @@ class MySQL(Dialect):
     """
 
     paramstyle = "format"
+    views = MySQLExpressions()
     extra = "mysql"
     driver = "pymysql"
     is_remote = True
@@ -242,7 +244,8 @@ class MySQL(Dialect):
 
     def indexed(self, key: ColumnElement[bytes]) -> ColumnElement[bytes]:
         hashed = func.concat(func.left(key, constant(HEAD_BYTES)), func.unhex(func.sha2(key, constant(256))))
-        return func.if_(func.length(key) <= constant(HEAD_BYTES), key, hashed, type_=LargeBinary)
+        stored = func.if_(func.length(key) <= constant(HEAD_BYTES), key, hashed)
+        return func.left(stored, constant(HEAD_BYTES + 32), type_=LargeBinary)  # no BLOB, which is grouped on disk
 
     @contextmanager
     def replacing(self, connection: Connection) -> Iterator[None]:

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from sqlalchemy import case, func, literal_column, select
+from sqlalchemy import func, literal_column, select
 from sqlalchemy.dialects.mysql import dialect
 
 from twistedkv.storage.backend import SUB_BITS
-from twistedkv.storage.sql.schema import HEAD_BYTES, revision_times, revisions
+from twistedkv.storage.sql.schema import revision_times, revisions
 from twistedkv.storage.sql.views.expressions import Expressions, Value
 
 # Otherwise 'a' would equal 'A' and 'a '. Each server has its own name for this, and skips the other's comment.
@@ -42,10 +42,6 @@ class MySQLExpressions(Expressions):
 
     def lease_id(self, number: Value) -> Value:
         return self.ascii(func.lpad(func.lower(func.hex(number)), 16, "0"))
-
-    def entry_key(self, key: Value) -> Value:
-        hashed = func.concat(func.left(key, HEAD_BYTES), func.unhex(func.sha2(key, 256)))
-        return func.left(case((func.length(key) <= HEAD_BYTES, key), else_=hashed), HEAD_BYTES + 32)  # so, no BLOB
 
     def groups(self, entry_key: Value) -> Sequence[Value]:
         return entry_key, func.right(entry_key, 64)  # the server may sort by the first 1,024 bytes only

@@ -47,5 +47,5 @@ class PostgreSQLExpressions(Expressions):
     def lease_id(self, number: Value) -> Value:
         return func.lpad(func.to_hex(number), 16, "0")
 
-    def indexed(self, entry_key: Value) -> Value:
+    def raw_key(self, entry_key: Value) -> Value:
         return head(entry_key)

@@ -193,7 +193,7 @@ class SQLBackend:
     def records(self, bucket: Bucket) -> dict[bytes, bytes]:
         table = buckets[bucket]
         with self._connected() as connection:
-            found = dict(starmap(restore, self._dialect.rows(connection, select(table.c["key", "value"]), {})))
+            found = dict(starmap(restore, self._dialect.rows(connection, select(*table.c["key", "value"]), {})))
         if bucket is Bucket.META:
             found.pop(MARK, None)
         return found
@@ -406,8 +406,7 @@ class SQLBackend:
                 if self._newest < known:  # a compaction never deletes the newest row
                     self._newest = known
                     raise DatabaseChangedError(self._dialect.display_url)
-                if self._dialect.views is not None:
-                    update_views(connection, self._dialect.views)
+                update_views(connection, self._dialect)
             if self._commits is not None and is_first:
                 self._commits.committed()
         except BaseException:

@@ -112,10 +112,10 @@ buckets: Mapping[Bucket, Table] = {
     )
     for bucket in Bucket
 }
+_TYPES: Mapping[type, type] = {int: BigInteger, bool: Boolean, bytes: LargeBinary}
 for _bucket, _fields in FIELDS.items():  # since version 5; only the views read them
     for _name, _type in _fields.types.items():
-        _types = {int: BigInteger(), bool: Boolean(), bytes: revisions.c.value.type}
-        buckets[_bucket].append_column(Column(_name, _types[_type]))
+        buckets[_bucket].append_column(Column(_name, _TYPES[_type]))
 
 revision_times = Table(  # when each revision was reached: a row for each second that had changes
     "revision_times",
@@ -206,7 +206,7 @@ def _add_fields(connection: Connection) -> None:
     for bucket, fields in FIELDS.items():
         table = buckets[bucket]
         _add_columns(connection, table)
-        page = select(table.c["key", "value"]).order_by(table.c.key).limit(MIGRATED_RECORDS)
+        page = select(*table.c["key", "value"]).order_by(table.c.key).limit(MIGRATED_RECORDS)
         records = connection.execute(page).all()
         while records:
             changes = [dict(zip(fields.types, fields.of(value), strict=True), old=key) for key, value in records]

@@ -5,12 +5,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, TypeAlias
 
-from sqlalchemy import ColumnElement, Text, cast, func, literal_column, select
+from sqlalchemy import ColumnElement, Text, cast, column, func, literal_column, select, table
 
 from twistedkv.storage.backend import SUB_BITS
-from twistedkv.storage.sql.schema import revision_times
 
 Value: TypeAlias = ColumnElement[Any]
+
+_times = table("revision_times", column("revision"), column("second"))  # the module schema imports this one
 
 
 class Expressions:
@@ -47,12 +48,8 @@ class Expressions:
         """The id of a lease, ideally as the command line shows it, in 16 hexadecimal digits."""
         return number
 
-    def entry_key(self, key: Value) -> Value:
-        """What the column ``key`` of ``key_revisions`` has for a row with this key."""
-        return key
-
-    def indexed(self, entry_key: Value) -> Value:
-        """The part of that column that its index has."""
+    def raw_key(self, entry_key: Value) -> Value:
+        """The part of a key in ``key_revisions`` that the index has."""
         return entry_key
 
     def groups(self, entry_key: Value) -> Sequence[Value]:
@@ -65,9 +62,9 @@ class Expressions:
 
     def time_of(self, revision: Value) -> Value:
         """When a main revision was reached; NULL if it is older than the first known time."""
-        first, second = revision_times.c
+        first, second = _times.c
         found = select(self.time(second)).where(first <= revision).order_by(first.desc()).limit(1)
-        return found.correlate_except(revision_times).scalar_subquery()
+        return found.correlate_except(_times).scalar_subquery()
 
     def time_of_row(self, revision: Value) -> Value:
         """The same for the packed revision of a row. It is asked for each row, so it must use an index."""

@@ -24,25 +24,28 @@ from sqlalchemy.exc import DBAPIError
 from twisted.logger import Logger
 
 from twistedkv.storage.backend import SUB_BITS, Bucket
+from twistedkv.storage.sql.dialect import Dialect
 from twistedkv.storage.sql.schema import buckets, key_revisions, revisions, view_queries
 from twistedkv.storage.sql.views.expressions import Expressions, Value
 
 _change = revisions.alias("change")
 _main = _change.c.revision.bitwise_rshift(SUB_BITS)
 _size = func.length(_change.c.key) + func.length(_change.c.value)
-_compiled: dict[tuple[Expressions, str], Mapping[str, str]] = {}  # it takes longer than the rest of opening a database
+_compiled: dict[tuple[type, Expressions], Mapping[str, str]] = {}  # it takes longer than the rest of opening a database
 
 _log = Logger()
 
 
-def update_views(connection: Connection, sql: Expressions) -> None:
+def update_views(connection: Connection, dialect: Dialect) -> None:
     """Create the views, or replace those of another release, as the last step of the caller's transaction.
 
     A failure is only logged, because the member does not need them: a table or view of another program may have the
     same name, or the database may lack a function.
     """
+    if dialect.views is None:
+        return
     existing: dict[str, str] = dict(connection.execute(select(view_queries)).tuples().all())
-    for name, query in _queries(connection, sql).items():
+    for name, query in _queries(connection, dialect, dialect.views).items():
         if existing.get(name) == query:
             continue
         quoted = connection.dialect.identifier_preparer.quote_identifier(name)
@@ -63,21 +66,20 @@ def update_views(connection: Connection, sql: Expressions) -> None:
             connection.execute(insert(view_queries).values(name=name, query=query))
 
 
-def _queries(connection: Connection, sql: Expressions) -> Mapping[str, str]:
+def _queries(connection: Connection, dialect: Dialect, sql: Expressions) -> Mapping[str, str]:
     """The text of each view's query, by the view's name."""
-    key = sql, connection.dialect.name
+    key = type(dialect), sql
     if key not in _compiled:
         views = {
-            "keys": _keys,
-            "history": _history,
-            "leases": _leases,
-            "directory": _directory,
-            "members": _members,
-            "store": _store,
+            "keys": _keys(dialect, sql),
+            "history": _history(dialect, sql),
+            "leases": _leases(sql),
+            "directory": _directory(sql),
+            "members": _members(sql),
+            "store": _store(sql),
         }
         _compiled[key] = {
-            name: str(view(sql).compile(connection, compile_kwargs={"literal_binds": True}))
-            for name, view in views.items()
+            name: str(view.compile(connection, compile_kwargs={"literal_binds": True})) for name, view in views.items()
         }
     return _compiled[key]
 
@@ -86,9 +88,9 @@ def _select(source: FromClause, **columns: Value) -> Select[Any]:
     return select(*(value.label(name) for name, value in columns.items())).select_from(source)
 
 
-def _keys(sql: Expressions) -> Select[Any]:
+def _keys(dialect: Dialect, sql: Expressions) -> Select[Any]:
     row, change = revisions.c, _change.c
-    not_indexed = select(sql.entry_key(row.key), row.revision).where(row.revision > sql.bound(_last_indexed(sql)))
+    not_indexed = select(dialect.indexed(row.key), row.revision).where(row.revision > sql.bound(_last_indexed(dialect)))
     entry = union_all(select(*key_revisions.c["key", "revision"]), not_indexed).subquery("entry").c
     last = func.max(entry.revision)
     # In order of revision, so that the rows of a large table are read from the disk one after the other.
@@ -105,11 +107,11 @@ def _keys(sql: Expressions) -> Select[Any]:
         lease=_lease(sql),
         mod_time=sql.time_of_row(change.revision),
         size=_size,
-        raw_key=sql.indexed(newest.c.key),
+        raw_key=sql.raw_key(newest.c.key),
     ).where(~change.tombstone, func.length(newest.c.key) > 0)
 
 
-def _history(sql: Expressions) -> Select[Any]:
+def _history(dialect: Dialect, sql: Expressions) -> Select[Any]:
     change = _change.c
     return _select(
         _change,
@@ -122,7 +124,7 @@ def _history(sql: Expressions) -> Select[Any]:
         deleted=change.tombstone,
         time=sql.time_of_row(change.revision),
         size=_size,
-        raw_key=sql.indexed(sql.entry_key(change.key)),
+        raw_key=sql.raw_key(dialect.indexed(change.key)),
     ).where(func.length(change.key) > 0)
 
 
@@ -169,13 +171,10 @@ def _store(sql: Expressions) -> Select[Any]:
     )
 
 
-def _last_indexed(sql: Expressions) -> Value:
+def _last_indexed(dialect: Dialect) -> Value:
     """The last revision in ``key_revisions``. All later rows of ``revisions`` are missing there, and no others."""
     latest, entry = revisions.alias("latest").c, key_revisions.c
-    key = sql.entry_key(latest.key)
-    same = select(entry.revision).where(
-        sql.indexed(entry.key) == sql.indexed(key), entry.key == key, entry.revision == latest.revision
-    )
+    same = select(entry.revision).where(dialect.equal(entry.key, latest.key), entry.revision == latest.revision)
     found = select(latest.revision).where(latest.revision == same.scalar_subquery())
     return func.coalesce(found.order_by(latest.revision.desc()).limit(1).scalar_subquery(), 0)
 
