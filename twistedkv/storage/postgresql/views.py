@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from sqlalchemy import Integer, case, cast, func, literal_column
 
-from twistedkv.storage.sql.schema import head
+from twistedkv.storage.sql.schema import HEAD_BYTES
 from twistedkv.storage.sql.views.expressions import Expressions, Value
 
 # Valid UTF-8 without zero bytes, in hexadecimal. RFC 3629 §4.
@@ -48,4 +48,4 @@ class PostgreSQLExpressions(Expressions):
         return func.lpad(func.to_hex(number), 16, "0")
 
     def raw_key(self, entry_key: Value) -> Value:
-        return head(entry_key)
+        return func.substring(entry_key, 1, HEAD_BYTES)

@@ -156,7 +156,7 @@ def _members(sql: Expressions) -> Select[Any]:
 
 def _store(sql: Expressions) -> Select[Any]:
     meta = buckets[Bucket.META].c
-    number = select(cast(sql.ascii(meta.value), BigInteger))
+    number = select(cast(sql.ascii(meta.value), BigInteger).label("number"))
     names = "revision", "compact_revision"
     mark = select(*(number.where(meta.key == sql.constant(name.encode())).label(name) for name in names)).subquery(
         "mark"
