@@ -15,9 +15,9 @@ from twistedkv.app.data.urls import recorded_storage
 from twistedkv.cli.main import main
 from twistedkv.pb.etcdserver_pb2 import Metadata
 from twistedkv.raft.messages import HardState
-from twistedkv.storage.postgresql import walsession
+from twistedkv.storage.sql.log import session as walsession
 from twistedkv.storage.postgresql.dialect import PostgreSQL
-from twistedkv.storage.postgresql.wal import WALDatabase
+from twistedkv.storage.sql.log.table import WALDatabase
 from twistedkv.storage.wal.directory import WALDirectory
 from twistedkv.storage.wal.disk import Disk
 from twistedkv.storage.wal.format import Recovered

@@ -9,9 +9,9 @@ from twistedkv.raft.messages import HardState, SnapshotMeta
 from twistedkv.server.integrity.faults import Repair
 from twistedkv.state.apply import META_APPLIED_INDEX, META_INSTALLED
 from twistedkv.storage.backend import BackendError, Bucket
-from twistedkv.storage.postgresql import wal as logtable
+from twistedkv.storage.sql.log import table as logtable
 from twistedkv.storage.postgresql.dialect import PostgreSQL
-from twistedkv.storage.postgresql.wal import WALDatabase
+from twistedkv.storage.sql.log.table import WALDatabase
 from twistedkv.storage.sql.backend import SQLBackend
 from twistedkv.storage.wal.format import Recovered
 

@@ -21,9 +21,9 @@ from twistedkv.state.cluster.members import bootstrap_changes
 from twistedkv.storage.backend import Batch, Bucket
 from twistedkv.storage.mvcc.store import META_COMPACTION_DONE, META_REVISION
 from twistedkv.storage.postgresql import dialect as postgresql
-from twistedkv.storage.postgresql import keyreplica
+from twistedkv.storage.sql.log import keyreplica
 from twistedkv.storage.postgresql.dialect import PostgreSQL
-from twistedkv.storage.postgresql.keyreplica import KeyReplica, ReplicaError
+from twistedkv.storage.sql.log.keyreplica import KeyReplica, ReplicaError
 from twistedkv.storage.sql.backend import SQLBackend
 
 

@@ -18,7 +18,7 @@ from twistedkv.storage.postgresql import dialect as postgresql
 from twistedkv.storage.postgresql import libpq
 from twistedkv.storage.postgresql.dialect import ADVISORY_LOCK, PostgreSQL
 from twistedkv.storage.postgresql.url import parse
-from twistedkv.storage.postgresql.wal import WALDatabase
+from twistedkv.storage.sql.log.table import WALDatabase
 from twistedkv.storage.sql.backend import SQLBackend
 from twistedkv.storage.wal.base import WALUnavailableError
 from twistedkv.storage.wal.format import Recovered

@@ -10,7 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.support.servers.postgresql import WAIT_S, connect, new_schema
 from twistedkv.storage.backend import BackendError
 from twistedkv.storage.postgresql.dialect import ADVISORY_LOCK, WAL_LOCK, PostgreSQL
-from twistedkv.storage.postgresql.lockmonitor import LockMonitor
+from twistedkv.storage.sql.log.lockmonitor import LockMonitor
 
 
 class LockMonitorTests(SynchronousTestCase):

@@ -11,7 +11,7 @@ from tests.support.storage.databases import run_python
 KILLED = """
 import os, signal, sys
 from twistedkv.app.data.offline import copy_storage
-from twistedkv.storage.postgresql.wal import WALDatabase
+from twistedkv.storage.sql.log.table import WALDatabase
 WALDatabase.create = lambda *arguments: os.kill(os.getpid(), signal.SIGKILL)
 copy_storage(*sys.argv[1:], None, lambda done, last: None)
 """

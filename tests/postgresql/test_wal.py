@@ -16,11 +16,11 @@ from tests.support.walcase import SMALL, entries, fill
 from tests.support.walcontract import WALContract
 from twistedkv.raft.messages import HardState, SnapshotMeta
 from twistedkv.storage.backend import BackendError
-from twistedkv.storage.postgresql import wal as waltable
-from twistedkv.storage.postgresql import walsession
+from twistedkv.storage.sql.log import table as waltable
+from twistedkv.storage.sql.log import session as walsession
 from twistedkv.storage.postgresql.dialect import WAL_LOCK, PostgreSQL
-from twistedkv.storage.postgresql.wal import WALDatabase, WALLostError, WALTable
-from twistedkv.storage.postgresql.walsession import WALTakenError
+from twistedkv.storage.sql.log.table import WALDatabase, WALLostError, WALTable
+from twistedkv.storage.sql.log.session import WALTakenError
 from twistedkv.storage.wal.base import DurableWAL, WALUnavailableError
 from twistedkv.storage.wal.format import RecordType, Recovered, WALDamagedError, encode_append, encode_prologue
 

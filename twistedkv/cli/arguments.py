@@ -28,8 +28,11 @@ storage_option: Final = click.option(
     default="",
     help="Database URL of the member, if the database is not in its data directory.",
 )
+password_command_option: Final = click.option(
+    "--storage-password-command", metavar="COMMAND", default="", help="Command that prints the database's password."
+)
 log_in_storage_option: Final = click.option(
-    "--log-in-storage", is_flag=True, help="Create the write-ahead log in the PostgreSQL database of --storage, too."
+    "--log-in-storage", is_flag=True, help="Create the write-ahead log in the database of --storage, too."
 )
 ignored_timeout_option: Final = click.option(
     "--timeout", metavar="DURATION", expose_value=False, help="Ignored; files in use are refused immediately."

@@ -104,17 +104,23 @@ class Config:
     )
     storage: str = _member(
         types.STORAGE_URL,
-        "URL of the database that stores the keys, such as postgresql://user@host/database. Each member needs its own "
-        "database, connected directly or through a pooler in session mode. PostgreSQL requires a driver: pip install "
-        "'twistedkv[postgres]'. During a database outage the member keeps accepting writes; /readyz fails after a "
-        "minute.",
+        "URL of the database that stores the keys, such as postgresql://user@host/database or "
+        "mysql://user@host/database. Each member needs its own database or PostgreSQL schema, connected directly or "
+        "through a pooler in session mode. A server requires a driver: pip install 'twistedkv[postgres]' or "
+        "'twistedkv[mysql]'. During a database outage the member keeps accepting writes; /readyz fails after a minute.",
         default_note="sqlite:///<data-dir>/twistedkv.db",
+    )
+    storage_password_command: str = _member(
+        types.COMMAND,
+        "Command that prints the password for --storage, such as a cloud's login token. It runs for each new "
+        "connection, without a shell, and must end within 10 seconds. Its output is never logged.",
     )
     log_in_storage: bool = _member(
         types.BOOL,
-        "Also store the write-ahead log, and the CA if the member has generated one, in the PostgreSQL database of "
-        "--storage. The member then needs no disk of its own, and can start on any machine with an empty data "
-        "directory. An existing write-ahead log on disk is moved to the database.",
+        "Also store the write-ahead log, and the CA if the member has generated one, in the database of --storage: "
+        "PostgreSQL, MySQL or MariaDB, but not a Galera cluster. The member then needs no disk of its own, and can "
+        "start on any machine with an empty data directory. An existing write-ahead log on disk is moved to the "
+        "database.",
     )
     standby: bool = _member(
         types.BOOL,

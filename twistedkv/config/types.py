@@ -201,6 +201,7 @@ CIPHERS = ValueType("NAME,...", "cipher suites such as TLS_ECDHE_RSA_WITH_AES_12
 DOMAIN = ValueType("DOMAIN", "a domain such as example.com", parse_domain)
 SRV_NAME = ValueType("NAME", "letters, digits and dashes", matching(r"[A-Za-z0-9_-]{0,32}"))
 ROTATION = ValueType("JSON", 'settings such as {"maxsize": 100, "maxbackups": 3}', parse_rotation)
+COMMAND = ValueType("COMMAND", "a program with its arguments", str, is_secret=True)
 PATH = ValueType("PATH", "a path", str)
 ADDRESS = ValueType("HOST", "an IP address or a host name, such as 10.0.0.1", parse_address)
 INVITATION = ValueType("TOKEN|PATH", "a token", lambda text: Token.read(text) if text else None, is_secret=True)

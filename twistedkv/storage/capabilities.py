@@ -19,6 +19,7 @@ class Capabilities(NamedTuple):
     # The rows and records of a large batch may be any sequence and mapping. A list or dict is freed in one long call.
     takes_lazy_batches: bool = False
     interrupt: Callable[[], None] = lambda: None  # ends a wait for the lock or the server; called on another thread
+    use_password_command: Callable[[str], None] | None = None  # takes --storage-password-command, before any connection
 
     @classmethod
     def of(cls, backend: Backend) -> Capabilities:

@@ -108,7 +108,7 @@ def defragment(config: Config) -> None:
         DataDirectoryError, BackendError: there is no member, it is running, or its database cannot be used.
     """
     was_used = (config.data_dir / LOCK_NAME).exists() or WAL.exists(config.wal_directory)  # --wal-dir is not known
-    location = location_in(open_backend(config.storage))
+    location = location_in(open_backend(config.storage, config.storage_password_command))
     if not was_used and (location is None or not location.exists()):
         raise DataDirectoryError(f"{config.data_dir} is not a data directory of twistedkv")
     with _database(config) as backend:
@@ -120,7 +120,7 @@ def defragment(config: Config) -> None:
         backend.sync()
 
 
-def copy_storage(source: str, target: str, data_dir: Path | None, progress: OnRow) -> tuple[str, bool]:
+def copy_storage(source: str, target: str, data_dir: Path | None, progress: OnRow, password_commands: tuple[str, str] = ("", "")) -> tuple[str, bool]:
     """Copy a stopped member's database to an empty one, and compare them. After an error the target is still empty.
 
     A WAL in the source is copied, too. A target that is equal to the source already is accepted.
@@ -129,6 +129,7 @@ def copy_storage(source: str, target: str, data_dir: Path | None, progress: OnRo
         source, target: storage URLs.
         data_dir: where to create the WAL; by default in the target. Only if the source has a WAL.
         progress: called while the data is copied, and again while the copy is read.
+        password_commands: for the source and for the target.
 
     Returns:
         The SHA-256 of the data, in hexadecimal digits, and whether the target also has the WAL.
@@ -143,7 +144,7 @@ def copy_storage(source: str, target: str, data_dir: Path | None, progress: OnRo
         raise BackendError(f"{place} is both the source and the target; choose an empty database as the target")
     if storage_place(target) == "memory:":
         raise BackendError("memory: loses the data at the end of this command; choose another target")
-    old, new = open_backend(source), open_backend(target)
+    old, new = map(open_backend, (source, target), password_commands)
     if isinstance(old, SQLBackend):
         with old.reading():  # fails if there is no database; open() would create a file
             pass
@@ -293,7 +294,7 @@ def _is_unused(meta: Mapping[bytes, bytes]) -> bool:
 
 def _may_be_unused(config: Config) -> bool:
     """Like :func:`_is_unused`, but without opening the database, because that could migrate a member's data."""
-    backend = open_backend(config.storage)
+    backend = open_backend(config.storage, config.storage_password_command)
     if not isinstance(backend, SQLBackend):
         return True  # only opening it can tell
     try:
@@ -317,7 +318,7 @@ def _names_of(wal_path: Path) -> tuple[str, str]:
 @contextmanager
 def _database(config: Config) -> Iterator[Backend]:
     """Open the database, with a lock on the data directory."""
-    with _locked(config.data_dir), closing(open_backend(config.storage)) as backend:
+    with _locked(config.data_dir), closing(open_backend(config.storage, config.storage_password_command)) as backend:
         backend.open()
         yield backend
 

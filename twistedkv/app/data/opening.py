@@ -70,7 +70,7 @@ class StorageService(Service):
         self._client_tls = client_tls
         self._preloader = preloader
         self._while_loading = while_loading
-        self._backend = open_backend(config.storage)
+        self._backend = open_backend(config.storage, config.storage_password_command)
         self._capabilities = Capabilities.of(self._backend)
         self._wal: DurableWAL | None = None
         self._give_up: IDelayedCall | None = None  # while the member stops

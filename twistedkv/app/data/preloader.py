@@ -13,7 +13,7 @@ from twisted.python.failure import Failure
 from twistedkv.server.persistence.worker import StorageWorker
 from twistedkv.server.repeatederror import RepeatedError
 from twistedkv.storage.mvcc.store import Store
-from twistedkv.storage.postgresql.keyreplica import KeyReplica, ReplicaError
+from twistedkv.storage.sql.log.keyreplica import KeyReplica, ReplicaError
 
 INTERVAL_S: Final = 0.5  # between updates
 

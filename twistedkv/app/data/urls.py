@@ -16,6 +16,7 @@ from twisted.logger import Logger
 from twisted.plugin import getPlugins
 
 from twistedkv import plugins
+from twistedkv.storage.capabilities import Capabilities
 from twistedkv.app.data.directory import DATABASE_NAME
 from twistedkv.privatefiles import replace_file
 from twistedkv.storage.backend import Backend, BackendError
@@ -45,8 +46,11 @@ _SCHEME: Final = re.compile(r"[\w+.-]+")
 _log = Logger()
 
 
-def open_backend(url: str) -> Backend:
+def open_backend(url: str, password_command: str = "") -> Backend:
     """Create the backend for ``url``. It connects later, when the storage worker calls its ``open``.
+
+    Args:
+        password_command: see ``--storage-password-command``.
 
     Raises:
         BackendError: there is no plugin for the scheme, or it does not work or rejects the URL. The message is one line
@@ -63,9 +67,14 @@ def open_backend(url: str) -> Backend:
             raise BackendError(f"unknown storage {scheme}:…; write {meant}:… instead")
         raise BackendError(f"unknown storage {scheme}:…; supported are {_examples()}")
     try:
-        return plugin.make(url)
+        backend = plugin.make(url)
     except ValueError as error:
         raise BackendError(f"bad storage URL {scheme}:…: {error}, for example {plugin.example}") from error
+    if password_command:
+        if (use := Capabilities.of(backend).use_password_command) is None:
+            raise BackendError(f"{without_password(url)} takes no password command; leave out that option")
+        use(password_command)
+    return backend
 
 
 def _find_plugin(scheme: str) -> IStoragePlugin | None:

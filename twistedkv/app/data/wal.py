@@ -19,7 +19,7 @@ from twistedkv.storage.wal.directory import WALDirectory
 from twistedkv.storage.wal.files import WAL
 
 if TYPE_CHECKING:
-    from twistedkv.storage.postgresql.dialect import PostgreSQL
+    from twistedkv.storage.sql.log.dialect import LogDialect
 
 _log = Logger()
 
@@ -35,7 +35,7 @@ def choose_location(config: Config, backend: Backend, directory: WALDirectory) -
         if database is None:
             raise BackendError(
                 f"{without_password(config.storage)} cannot store the write-ahead log; leave out --log-in-storage, or "
-                "set --storage to a PostgreSQL database"
+                "set --storage to a PostgreSQL, MySQL or MariaDB database"
             )
         return database
     if database is not None and database.exists():
@@ -58,17 +58,17 @@ def find_wal(location: WALLocation, directory: WALDirectory) -> WALLocation | No
     return next((each for each in (location, directory) if each.exists()), None)
 
 
-def wal_database(config: Config) -> PostgreSQL | None:
-    """The PostgreSQL database that has the member's WAL according to its options; None if the WAL is elsewhere."""
+def wal_database(config: Config) -> LogDialect | None:
+    """The database that has the member's WAL according to its options; None if the WAL is elsewhere."""
     if not config.log_in_storage:
         return None
-    from twistedkv.storage.postgresql.wal import WALDatabase  # slow to import, so only when needed
+    from twistedkv.storage.sql.log.table import WALDatabase  # slow to import, so only when needed
 
-    location = location_in(open_backend(config.storage))
+    location = location_in(open_backend(config.storage, config.storage_password_command))
     return location.database if isinstance(location, WALDatabase) else None
 
 
-def check_wal_was_moved(config: Config, database: PostgreSQL) -> None:
+def check_wal_was_moved(config: Config, database: LogDialect) -> None:
     """Check that this process has the WAL of the member whose data is in the database. Blocks.
 
     Otherwise, the member's CA is on that other disk as well, so this process must not create one for the database.
@@ -76,7 +76,7 @@ def check_wal_was_moved(config: Config, database: PostgreSQL) -> None:
     Raises:
         BackendError: the WAL is on the disk of another process, or the database cannot be used.
     """
-    from twistedkv.storage.postgresql.wal import WALDatabase  # slow to import, so only when needed
+    from twistedkv.storage.sql.log.table import WALDatabase  # slow to import, so only when needed
 
     location = WALDatabase(database)
     if not WAL.exists(config.wal_directory) and location.is_missing():
@@ -103,7 +103,7 @@ def has_wal(config: Config, directory: WALDirectory) -> bool:
     Raises:
         BackendError: the database cannot be used.
     """
-    return find_wal(choose_location(config, open_backend(config.storage), directory), directory) is not None
+    return find_wal(choose_location(config, open_backend(config.storage, config.storage_password_command), directory), directory) is not None
 
 
 def delete_moved_wal(directory: WALDirectory, location: WALLocation, identity: bytes) -> None:

@@ -89,7 +89,7 @@ async def start_member(
     # Wait until no other process serves this member.
     preloader = None
     if config.standby:
-        from twistedkv.app.member.standby import StandbyService  # imports the PostgreSQL dialect
+        from twistedkv.app.member.standby import StandbyService  # imports SQLAlchemy
 
         tree.add("standby", standby := StandbyService(config, reactor, ports, metrics, on_waiting))
         await tree.start_children()

@@ -40,7 +40,7 @@ class CertificatesService(Service):
         self._renewing.clock = reactor
 
     def startService(self) -> Deferred[None]:
-        """Create the certificates. If the WAL is in PostgreSQL, so is the CA; a standby waits for that database."""
+        """Create the certificates. If the WAL is in the database, so is the CA; a standby waits for that database."""
         super().startService()
         return Deferred.fromCoroutine(self._prepare()).addCallback(self._prepared)
 

@@ -1,7 +1,7 @@
 """Waits while another process serves the member, and decides when this one must take over.
 
-Only PostgreSQL's session locks decide which process serves. The database server releases them when that process has
-ended, and when it has heard nothing from it for some seconds; see :mod:`twistedkv.storage.postgresql.walsession`.
+Only the database's session locks decide which process serves. The database server releases them when that process has
+ended, and when it has heard nothing from it for some seconds; see :mod:`twistedkv.storage.sql.log.session`.
 """
 
 from __future__ import annotations
@@ -31,9 +31,9 @@ from twistedkv.server.persistence.worker import StorageWorker
 from twistedkv.server.repeatederror import RepeatedError
 from twistedkv.state.apply import META_INSTALLED
 from twistedkv.storage.backend import BackendError
-from twistedkv.storage.postgresql.dialect import WAL_LOCK
-from twistedkv.storage.postgresql.keyreplica import KeyReplica
-from twistedkv.storage.postgresql.lockmonitor import LockMonitor
+from twistedkv.storage.sql.log.dialect import LogDialect, MemberLock
+from twistedkv.storage.sql.log.keyreplica import KeyReplica
+from twistedkv.storage.sql.log.lockmonitor import LockMonitor
 
 CHECK_INTERVAL_S: Final = 0.5
 RECONNECT_CHECKS: Final = 6  # a process that still runs, but has lost its sessions, has locked the WAL again by then
@@ -52,7 +52,7 @@ class StandbyService(Service):
         preloader: has the keys, if this process had to wait.
 
     Raises:
-        BackendError: the WAL is not in a PostgreSQL database.
+        BackendError: the WAL is not on a database server.
     """
 
     def __init__(
@@ -60,7 +60,7 @@ class StandbyService(Service):
     ) -> None:
         database = wal_database(config)
         if database is None:
-            raise BackendError(f"--standby requires a PostgreSQL database, not {without_password(config.storage)}")
+            raise BackendError(f"--standby requires a PostgreSQL, MySQL or MariaDB database, not {without_password(config.storage)}")
         self.preloader: KeyPreloader | None = None
         self._config = config
         self._following: Deferred[None] | None = None
@@ -172,7 +172,7 @@ class Standby:
             self._free_checks = 0
             self._enter(StandbyState.DISCONNECTED, f"cannot check whether another process serves this member: {error}")
             return False
-        if WAL_LOCK in held:
+        if MemberLock.WAL in held:
             self._free_checks = 0
             self._enter(StandbyState.WAITING, "another process serves this member")
             return False

@@ -1,4 +1,4 @@
-"""Keeps the CA that a member has created in its PostgreSQL database, so that a standby uses the same one.
+"""Keeps the CA that a member has created in its database, so that a standby uses the same one.
 
 Otherwise a process with an empty data directory would create another CA, which no client trusts.
 """
@@ -25,15 +25,14 @@ from twistedkv.privatefiles import make_directory, replace_file
 from twistedkv.protocols.tls.certificates import common_name
 from twistedkv.protocols.tls.issued import CA_NAME, is_our_authority
 from twistedkv.storage.backend import BackendError
-from twistedkv.storage.postgresql.dialect import WAL_LOCK, PostgreSQL
+from twistedkv.storage.sql.log.dialect import LogDialect, MemberLock
 from twistedkv.storage.sql.schema import allow_copies, authority, has_own_table, has_schema
 
-AUTHORITY_LOCK: Final = WAL_LOCK + 1  # held by the process that may create the CA
-STATEMENT_TIMEOUT_MS: Final = 10_000
+STATEMENT_TIMEOUT_S: Final = 10
 
 
 @contextmanager
-def shared_authority(database: PostgreSQL, directory: Path) -> Iterator[None]:
+def shared_authority(database: LogDialect, directory: Path) -> Iterator[None]:
     """Run the block with the CA from the database in ``directory``. If there is none, store the one that it creates.
 
     If several processes do this at the same time, the first one creates the CA. A CA whose key is not in the directory
@@ -50,14 +49,11 @@ def shared_authority(database: PostgreSQL, directory: Path) -> Iterator[None]:
         return
     certificate, key = directory / "ca.crt", directory / "ca.key"
     try:
-        with database.engine_with(_set_up).connect() as connection, database.transaction(connection):
-            connection.exec_driver_sql(f"SELECT pg_advisory_xact_lock({AUTHORITY_LOCK})")
+        with database.watching_engine(STATEMENT_TIMEOUT_S).connect() as connection, database.transaction(connection):
+            database.lock_authority(connection)
             has_schema(connection)  # so that nothing is created in the database of another program
             if not has_own_table(connection, authority.name, authority.c.keys()):
-                authority.create(connection)
-                # Default privileges may let other roles read the table. This hides the key until
-                # allow_copies() has revoked them.
-                connection.exec_driver_sql(f"ALTER TABLE {authority.name} ENABLE ROW LEVEL SECURITY")
+                database.create_tables(connection, [authority])
             stored = connection.execute(select(authority)).fetchone()
             own = _age(certificate.read_bytes() if certificate.exists() else b"")
             theirs = _age(b"" if stored is None else stored.certificate)
@@ -95,7 +91,3 @@ def _age(certificates: bytes) -> tuple[float, int]:
         ours = []
     later = [each.not_valid_before_utc.timestamp() for each in ours if common_name(each) != CA_NAME]
     return (max(later), -len(ours)) if later else (0.0, 0)
-
-
-def _set_up(connection: Any) -> None:
-    connection.execute(f"SET statement_timeout = {STATEMENT_TIMEOUT_MS}")

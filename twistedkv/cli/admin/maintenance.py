@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from twistedkv.cli.arguments import password_command_option
 from twistedkv.admin.servers import ask_all, get_status
 from twistedkv.cli.admin.servers import cluster_option, selected_endpoints
 from twistedkv.cli.arguments import (
@@ -56,9 +57,10 @@ async def disarm(channel: Channel) -> None:
 @cluster_option
 @click.option("--data-dir", metavar="DIR", help="Defragment the data directory of a stopped member.")
 @storage_option
+@password_command_option
 @ignored_arguments
 @ignored_timeout_option
-def defrag(data_dir: str | None, storage: str) -> None:
+def defrag(data_dir: str | None, storage: str, storage_password_command: str) -> None:
     """Release unused disk space. A server may not respond during defragmentation."""
     if data_dir is not None:
         from twistedkv.app.data.offline import defragment
@@ -66,7 +68,8 @@ def defrag(data_dir: str | None, storage: str) -> None:
         from twistedkv.config.load import load_config
 
         with file_errors():
-            defragment(load_config({"data-dir": data_dir, "storage": storage}, {}))
+            options = {"storage": storage, "storage-password-command": storage_password_command}
+            defragment(load_config({"data-dir": data_dir, **options}, {}))
         return
 
     async def defragment_each(channel: Channel) -> bool:

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, BinaryIO
 
 import click
 
+from twistedkv.cli.arguments import password_command_option
 from twistedkv.cli.arguments import (
     exact_arguments,
     ignored_timeout_option,
@@ -174,6 +175,7 @@ def snapshot_status(file: str, skip_hash_check: bool) -> None:
 @click.option("--data-dir", metavar="DIR", default="", help="Data directory to create.  [default: NAME.twistedkv]")
 @click.option("--wal-dir", metavar="DIR", help="Directory for the write-ahead log. [default: the data directory]")
 @storage_option
+@password_command_option
 @log_in_storage_option
 @click.option("--name", default="default", show_default=True, help="Name of the member.")
 @click.option("--initial-cluster", metavar="NAME=URL,…", default="", help="All members of the new cluster.")

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import click
 
+from twistedkv.cli.arguments import password_command_option
 from twistedkv.cli.admin.snapshot import file_errors, snapshot_input
 from twistedkv.cli.arguments import exact_arguments, log_in_storage_option, storage_option
 from twistedkv.cli.command import Group
@@ -24,9 +25,10 @@ def storage() -> None:
 @storage.command("import", example="storage import /var/lib/etcd /var/lib/twistedkv")
 @exact_arguments("ETCD-DATA-DIR|SNAPSHOT TO", "storage import needs an etcd data directory or a snapshot, and TO")
 @storage_option
+@password_command_option
 @log_in_storage_option
 @click.option("--wal-dir", metavar="DIR", help="etcd's --wal-dir; for a snapshot, where to create the write-ahead log.")
-def import_data(source: str, to: str, storage: str, log_in_storage: bool, wal_dir: str | None) -> None:
+def import_data(source: str, to: str, storage: str, storage_password_command: str, log_in_storage: bool, wal_dir: str | None) -> None:
     """Convert the data directory of a stopped etcd member (3.4 to 3.7) into the new data directory TO.
 
     Start twistedkv in TO with etcd's options, except --wal-dir. It takes the etcd member's place in the cluster, with
@@ -40,7 +42,7 @@ def import_data(source: str, to: str, storage: str, log_in_storage: bool, wal_di
 
     log = Path(wal_dir) if wal_dir else None
     with file_errors(), progress("Importing") as report:
-        config = load_config({"data-dir": str(target), "storage": storage, "log-in-storage": str(log_in_storage)}, {})
+        config = load_config({"data-dir": str(target), "storage": storage, "storage-password-command": storage_password_command, "log-in-storage": str(log_in_storage)}, {})
         if origin.is_dir():
             import_member(config, origin, log, report)
         else:
@@ -54,21 +56,23 @@ def import_data(source: str, to: str, storage: str, log_in_storage: bool, wal_di
 @click.option(
     "--data-dir", metavar="DIR", help="If FROM contains the write-ahead log, copy the log to this data directory."
 )
-def copy(source: str, target: str, data_dir: str | None) -> None:
+@click.option("--from-password-command", metavar="COMMAND", default="", help="Command that prints FROM's password.")
+@click.option("--storage-password-command", metavar="COMMAND", default="", help="Command that prints TO's password.")
+def copy(source: str, target: str, data_dir: str | None, from_password_command: str, storage_password_command: str) -> None:
     """Copy a stopped member's data to another database.
 
     FROM and TO are URLs as for twistedkv's option --storage. TO must be empty, and may be another kind of database. The
     command verifies the copy, and does not change FROM. If the command fails or is killed, you can repeat it.
 
     Start the member with --storage=TO and its old data directory, which contains the write-ahead log. To
-    move the log to PostgreSQL, too, add --log-in-storage. If the log is in FROM, it is copied to TO as well.
+    move the log to a server, too, add --log-in-storage. If the log is in FROM, it is copied to TO as well.
     """
     from twistedkv.app.data.offline import copy_storage
     from twistedkv.app.data.urls import shown_storage
 
     with file_errors(), progress("Copying", "revisions") as report:
         place = Path(data_dir) if data_dir else None
-        digest, has_wal = copy_storage(source, target, place, report)
+        digest, has_wal = copy_storage(source, target, place, report, (from_password_command, storage_password_command))
     shown, complete = shown_storage(target)
     password = "" if complete else " (add the password)"
     log = f"{shlex.quote(f'--data-dir={data_dir}')}" if data_dir else "its data directory"
@@ -80,7 +84,8 @@ def copy(source: str, target: str, data_dir: str | None) -> None:
 
 @storage.command(example="storage check sqlite:////var/lib/twistedkv/twistedkv.db")
 @exact_arguments("URL", "storage check needs the URL of a database")
-def check(url: str) -> None:
+@password_command_option
+def check(url: str, storage_password_command: str) -> None:
     """Check a member's database, and explain repairs.
 
     URL is the value of the member's option --storage. A write-ahead log in the database is checked, too. The database
@@ -92,7 +97,7 @@ def check(url: str) -> None:
 
     name, faults = without_password(url), Faults()
     with file_errors(), progress("Checking", "revisions") as report:
-        content = check_database(name, open_backend(url), faults, report)
+        content = check_database(name, open_backend(url, storage_password_command), faults, report)
     if faults.count:
         write_lines(faults.lines())
         raise CommandError(f"{name} has {faults.count:,} fault{'s' if faults.count > 1 else ''}")

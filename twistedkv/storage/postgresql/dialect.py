@@ -41,7 +41,7 @@ from twisted.logger import Logger
 
 from twistedkv.storage.backend import BackendError, DatabaseInUseError, DatabaseUnavailableError, RevisionRow, Size
 from twistedkv.storage.postgresql.url import ENCODING, LOCATION
-from twistedkv.storage.postgresql.walrows import replay
+from twistedkv.storage.postgresql.locks import ADVISORY_LOCK, keys_of
 from twistedkv.storage.sql.dialect import IN_USE, Dialect, Query, constant
 from twistedkv.storage.sql.schema import DELETED, HEAD_BYTES, head, key_revisions, metadata, revisions, schema_version
 from twistedkv.storage.wal.base import NO_ANSWER, NO_ANSWER_S
@@ -50,13 +50,6 @@ from twistedkv.storage.wal.format import Recovered, WALContents
 if TYPE_CHECKING:
     from twistedkv.storage.postgresql.libpq import DriverConnection
 
-ADVISORY_LOCK = 0x7477_6B76  # "twkv"; PostgreSQL keeps advisory locks per database
-WAL_LOCK = ADVISORY_LOCK + 1  # held by the session that writes the WAL; see walsession.py
-LOCKS = (  # a query for the advisory locks in this database, each with the process ID of the session that holds it
-    "SELECT pid, objid::bigint AS key FROM pg_locks JOIN pg_database ON pg_database.oid = pg_locks.database"
-    " WHERE datname = current_database() AND locktype = 'advisory' AND granted"
-    " AND classid = 0 AND objsubid = 1"  # for keys of 64 bits, of which classid has the upper half
-)
 LOCK_WAIT_S = 20.0  # longer than the server needs to detect a lost client
 LOCK_INTERVAL_S = 0.1  # between attempts
 # When a running member reconnects. It repeats its writes anyway, and has to end soon if another process has taken over.
@@ -70,6 +63,11 @@ LOCK_NOT_AVAILABLE = "55P03"  # SQLSTATE
 MIN_ROWS_TO_COPY = 10  # from this number on, COPY is faster than INSERT; with 1,000 rows three times as fast
 COPIED_BYTES = 1 << 20  # are joined and sent at a time
 ROWS_PER_FETCH = 256  # the driver keeps the interpreter lock while it converts them
+
+IMITATIONS = {  # servers that speak the protocol, and what they lack without reporting an error
+    "CockroachDB": "session locks, so two members could use one database",
+    "YugabyteDB": "transactional TRUNCATE, so a failure could leave half of a snapshot",
+}
 
 SERVER_SETTINGS = {
     "client_min_messages": "warning",  # some failures are only reported as warnings
@@ -94,7 +92,7 @@ SERVER_SETTINGS = {
 # the plan for a part of a table, above all one that was prepared without the parameters, could read the whole table.
 _FOLLOW_INDEXES = "; ".join(f"SET enable_{way} = off" for way in ("seqscan", "bitmapscan", "hashjoin", "mergejoin"))
 
-# A process that takes over the WAL ends the session that writes the state; see twistedkv.storage.postgresql.walsession.
+# A process that takes over the WAL ends the session that writes the state; see twistedkv.storage.sql.log.session.
 # But it may only end the sessions of roles that it is a member of. So if the login is not the owner of raft_log, the
 # server is told to end the session when it is idle.
 _END_IF_SILENT = (
@@ -217,6 +215,12 @@ class PostgreSQL(Dialect):
             parameters = libpq.complete(parameters)
             self._user = parameters.get("user", self._user)
             session = libpq.connect(parameters, context)
+            if imitation := session.imitation():
+                session.close()
+                raise BackendError(
+                    f"{self.display_url}: this server is {imitation}, which lacks PostgreSQL's {IMITATIONS[imitation]}; "
+                    "use PostgreSQL, MySQL or MariaDB"
+                )
             with self._sessions_lock:
                 if not self._interrupted.is_set():
                     self._sessions.add(session)
@@ -277,22 +281,24 @@ class PostgreSQL(Dialect):
         """Set up a new driver connection and acquire a lock for its session. Returns whether that succeeded.
 
         Args:
-            lock: the key of an advisory lock.
+            lock: which one; see :mod:`twistedkv.storage.postgresql.locks`.
             wait_s: how long to wait for it.
 
         Raises:
             BackendError: a connection pooler shares the session with other clients.
         """
         _configure(connection)
-        if not self._lock(connection, lock, wait_s):
+        connection.execute(_limit_waiting(TABLE_WAIT_S))
+        keys = keys_of(lock, connection.execute)
+        if not all(self._lock(connection, key, wait_s) for key in keys):
+            connection.execute("SELECT pg_advisory_unlock_all()")
             return False
-        if connection.is_shared(lock):
+        if connection.is_shared(keys[0]):
             connection.execute("SELECT pg_advisory_unlock_all()")  # the pooler keeps the session open
             raise BackendError(
                 f"{self.display_url}: a connection pooler shares this connection, so that other members could open the "
                 "same database; connect to PostgreSQL itself, or set the pooler to session mode"
             )
-        connection.execute(_limit_waiting(TABLE_WAIT_S))
         self._check_durability(connection)
         return True
 
@@ -330,12 +336,6 @@ class PostgreSQL(Dialect):
         # This must come before the first query. Otherwise a TRUNCATE after that would make the tables look empty.
         names = ", ".join(f'"{table}"' for table in tables)
         connection.exec_driver_sql(f"LOCK TABLE {names} IN ACCESS SHARE MODE")
-
-    def read_wal(self, connection: Connection, name: str) -> Recovered:
-        contents = WALContents()
-        for _ in replay(connection, name, contents):
-            pass
-        return contents.recovered
 
     @contextmanager
     def streamed(

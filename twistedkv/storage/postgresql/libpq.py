@@ -64,6 +64,14 @@ class DriverConnection(psycopg.Connection[Any]):
                 "the wait for a synchronous standby was cancelled; start it, or change synchronous_standby_names"
             )
 
+    def imitation(self) -> str | None:
+        """The name of the server, if it is known to only speak PostgreSQL's protocol. Begins no transaction."""
+        result = self.pgconn.exec_(b"SELECT version()")
+        version = (result.get_value(0, 0) if result.status == pq.ExecStatus.TUPLES_OK else None) or b""
+        if b"CockroachDB" in version:
+            return "CockroachDB"
+        return "YugabyteDB" if b"-YB-" in version else None
+
     def is_shared(self, lock: int) -> bool:
         """Whether a pooler gives the server's session, which holds this advisory lock, to other connections as well."""
         if self.execute("SELECT pg_backend_pid()").fetchone() == (self.info.backend_pid,):

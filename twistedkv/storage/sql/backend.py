@@ -87,6 +87,7 @@ class SQLBackend:
         self.is_remote = dialect.is_remote
         self.takes_lazy_batches = True
         self.wal_location = wal_location
+        self.use_password_command = dialect.use_password_command if dialect.is_remote else None
         self._dialect = dialect
         self._times = RevisionTimes()
         self._engine: Engine | None = None

@@ -31,6 +31,7 @@ from sqlalchemy import (
 )
 from sqlalchemy.exc import DBAPIError, OperationalError, SQLAlchemyError
 
+from twistedkv.storage.sql.passwords import run_password_command
 from twistedkv.storage.backend import BackendError, DatabaseUnavailableError, RevisionRow, Size
 from twistedkv.storage.paging import Visit
 from twistedkv.storage.wal.format import Recovered
@@ -63,6 +64,19 @@ class Dialect(ABC):
         self.url = url
         self.display_url = url.render_as_string(hide_password=True)  # for messages
         self._interrupted = Event()
+        self._password_command = ""
+
+    def use_password_command(self, command: str) -> None:
+        """Run this command for each new connection, and pass its output to the driver as ``password``."""
+        self._password_command = command
+
+    def _add_password(self, _dialect: object, _record: object, _arguments: object, options: dict[str, Any]) -> None:
+        if self._password_command:
+            try:
+                options["password"] = run_password_command(self._password_command, self._interrupted)
+            except ValueError as error:
+                reason = f"the password command {error}; run it yourself to see why"
+                raise DatabaseUnavailableError(f"{self.display_url}: {reason}") from None
 
     def engine(self) -> Engine:
         """Create the engine. Each new connection, also after a loss, is set up and locked before its first use."""
@@ -94,6 +108,7 @@ class Dialect(ABC):
             hide_parameters=True,  # keep users' data out of error messages
             execution_options={"display_url": self.display_url},  # for code that only has a connection
         )
+        event.listen(engine, "do_connect", self._add_password)
         event.listen(engine, "connect", connected)
         return engine
 

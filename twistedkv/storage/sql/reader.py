@@ -21,6 +21,7 @@ from twistedkv.storage.sql.schema import (
     has_schema,
     key_revisions,
     metadata,
+    raft_log,
     revision_times,
     revisions,
     schema_version,
@@ -28,7 +29,7 @@ from twistedkv.storage.sql.schema import (
 from twistedkv.storage.sql.times import RevisionTimes
 from twistedkv.storage.wal.format import Recovered
 
-WAL_TABLE = "raft_log"  # exists if the member keeps its WAL in the database
+WAL_TABLE = raft_log.name  # exists if the member keeps its WAL in the database
 
 
 class IndexGaps(NamedTuple):

@@ -17,11 +17,14 @@ from sqlalchemy import (
     Column,
     ColumnElement,
     Connection,
+    DateTime,
     Index,
     Integer,
     LargeBinary,
     MetaData,
     PrimaryKeyConstraint,
+    SmallInteger,
+    String,
     Table,
     Text,
     bindparam,
@@ -36,6 +39,8 @@ from sqlalchemy import (
 )
 from sqlalchemy.exc import DBAPIError, OperationalError
 from sqlalchemy.schema import CreateColumn
+from sqlalchemy.sql.functions import FunctionElement
+from sqlalchemy.ext.compiler import compiles
 from twisted.logger import Logger
 
 from twistedkv.storage.backend import BackendError, Bucket
@@ -134,9 +139,42 @@ view_queries = Table(  # the views that twistedkv.storage.sql.views has created
 
 schema_version = Table("schema_version", metadata, Column("version", Integer, nullable=False))
 
+
+class Moment(DateTime):
+    """A time with fractions of a second. A dialect may compile it to a type of its own."""
+
+
+class Now(FunctionElement[object]):
+    """The server's time, as the default of a :class:`Moment`."""
+
+    inherit_cache = True
+
+
+@compiles(Now)
+def _now(*_: object, **__: object) -> str:
+    return "CURRENT_TIMESTAMP"
+
+
+# The tables that only exist with --log-in-storage. Every release takes raft_log as the sign that the WAL is here.
+log_metadata = MetaData()
+
+raft_log = Table(  # see twistedkv.storage.sql.log.table
+    "raft_log",
+    log_metadata,
+    Column("number", BigInteger, primary_key=True, autoincrement=False),
+    Column("kind", SmallInteger, nullable=False),
+    Column("last_index", BigInteger, nullable=False),  # of the WAL before this record
+    Column("payload", LargeBinary, nullable=False),  # see twistedkv.storage.wal.format
+    Column("written", Moment(timezone=True), nullable=False, server_default=Now()),
+)
+
+raft_log_owner = Table(  # a single row, after the first start
+    "raft_log_owner", log_metadata, Column("process", String(64), primary_key=True)
+)
+
 authority = Table(  # a single row, and only if twistedkv.app.pki.shared has created it
     "certificate_authority",
-    MetaData(),
+    log_metadata,
     Column("certificate", LargeBinary, nullable=False),
     Column("key", LargeBinary, nullable=False),
 )

@@ -1,7 +1,7 @@
 """The interface of the write-ahead log (WAL), wherever it is stored.
 
 A WAL is a sequence of records: entries with the hard state, or a snapshot that replaces everything up to its index.
-:mod:`twistedkv.storage.wal.files` stores them in files, :mod:`twistedkv.storage.postgresql.wal` in a table of
+:mod:`twistedkv.storage.wal.files` stores them in files, :mod:`twistedkv.storage.sql.log.table` in a table of
 PostgreSQL.
 """
 

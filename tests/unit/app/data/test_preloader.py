@@ -8,7 +8,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.workers import InlineWorker, SteppedWorker
 from twistedkv.app.data.preloader import INTERVAL_S, KeyPreloader
-from twistedkv.storage.postgresql.keyreplica import ReplicaError
+from twistedkv.storage.sql.log.keyreplica import ReplicaError
 
 
 class ScriptedReplica:

@@ -3,15 +3,13 @@
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Any, Final, NamedTuple
 
 from sqlalchemy import Connection
 from sqlalchemy.exc import DBAPIError
 
 from twistedkv.storage.wal.format import RecordType, WALContents, WALDamagedError
-
-_COPY: Final = "COPY (SELECT number, kind, last_index, payload FROM raft_log ORDER BY number) TO STDOUT (FORMAT BINARY)"
 
 
 class WALRow(NamedTuple):
@@ -23,14 +21,14 @@ class WALRow(NamedTuple):
     payload: bytes
 
 
-def replay(connection: Connection, name: str, contents: WALContents) -> Iterator[tuple[WALRow, int]]:
+def replay(rows: Iterable[WALRow], name: str, contents: WALContents) -> Iterator[tuple[WALRow, int]]:
     """Add all rows to ``contents``, which is empty. Yields each row with the highest index in it, 0 for a prologue.
 
     Raises:
         WALDamagedError: rows are missing or damaged. The message begins with ``name``.
     """
     last = 0
-    for row in _rows(connection):
+    for row in rows:
         try:
             highest = _take(row, last, contents)
         except (ValueError, struct.error) as error:
@@ -59,14 +57,3 @@ def _take(row: WALRow, last: int, contents: WALContents) -> int:
     if not last:
         raise ValueError("the rows before it are missing")
     return contents.take(row.kind, row.payload)
-
-
-def _rows(connection: Connection) -> Iterator[WALRow]:
-    """All rows of the WAL, in order. They are not all in memory at once, because each may have more than 1 MB."""
-    driver: Any = connection.connection.driver_connection
-    try:
-        with driver.cursor() as cursor, cursor.copy(_COPY) as copy:
-            copy.set_types(("int8", "int2", "int8", "bytea"))
-            yield from map(WALRow._make, copy.rows())
-    except connection.dialect.loaded_dbapi.Error as error:  # SQLAlchemy does not know this statement
-        raise DBAPIError("COPY", None, error) from error

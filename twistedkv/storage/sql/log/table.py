@@ -1,4 +1,4 @@
-"""The WAL in a table of PostgreSQL, so that a member needs no disk of its own.
+"""The WAL in a table of a database server, so that a member needs no disk of its own.
 
 Each record is a row, which is committed before it is acknowledged. The rows are numbered without gaps. As in the files
 of :mod:`twistedkv.storage.wal.files`, they form segments that begin with a prologue, so that the oldest ones can be
@@ -11,22 +11,22 @@ acknowledged: rows whose answer was lost are deleted, and rows that the server l
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from time import perf_counter
 from typing import Final
 
-from sqlalchemy import Connection, inspect
+from sqlalchemy import Connection, literal_column, delete, func, insert, inspect, select, table
 from sqlalchemy.exc import DBAPIError, SQLAlchemyError
 
 from twistedkv.errors import MustStopError
-from twistedkv.raft.messages import Entry
+from twistedkv.raft.messages import Entry, HardState
 from twistedkv.storage.backend import BackendError, Bucket
-from twistedkv.storage.postgresql.dialect import PostgreSQL
-from twistedkv.storage.postgresql.walrows import WALRow, replay
-from twistedkv.storage.postgresql.walsession import WALSession
-from twistedkv.storage.sql.schema import buckets, has_own_table, has_schema
+from twistedkv.storage.sql.log.dialect import LogDialect, MemberLock
+from twistedkv.storage.sql.log.rows import WALRow, replay
+from twistedkv.storage.sql.log.session import WALSession
+from twistedkv.storage.sql.schema import buckets, has_schema, raft_log, raft_log_owner
 from twistedkv.storage.wal.base import DiskFullError, DurableWAL, WALLocation, WALUnavailableError
 from twistedkv.storage.wal.format import (
     RecordType,
@@ -40,19 +40,9 @@ SEGMENT_BYTES: Final = 16 << 20
 SEGMENT_ROWS: Final = 10_000  # deleting them takes about 20 ms, during which nothing is appended
 RECORD_BYTES: Final = 1 << 16  # of entries in a row, when a WAL is created
 KEPT_BYTES: Final = 16 << 20  # of the last rows, in case the server loses them
-DISK_FULL: Final = "53100"  # SQLSTATE
 
 _ROW_BYTES: Final = 200  # what a row costs in memory beside its payload
-_TABLES: Final = (
-    # last_index is the WAL's last index before the record. The payload is described in twistedkv.storage.wal.format.
-    "CREATE TABLE raft_log (number bigint PRIMARY KEY, kind smallint NOT NULL, last_index bigint NOT NULL,"
-    " payload bytea NOT NULL, written timestamptz NOT NULL DEFAULT clock_timestamp())"
-    # By default, the space of deleted rows can only be used again when they are a fifth of the table.
-    f" WITH (autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = {SEGMENT_ROWS // 2})",
-    "ALTER TABLE raft_log ALTER payload SET STORAGE EXTERNAL",  # compressing it would take longer than writing it
-    "CREATE TABLE raft_log_owner (process text PRIMARY KEY)",  # a single row, after the first start
-)
-_INSERT: Final = "INSERT INTO raft_log VALUES (%s, %s, %s, %s)"
+_ENTRY_BYTES: Final = 32  # at most, in a payload beside its data
 
 
 class WALLostError(MustStopError):
@@ -72,9 +62,9 @@ class _Segment:
 
 
 class WALDatabase(WALLocation):
-    """A WAL in a PostgreSQL database."""
+    """A WAL in a database."""
 
-    def __init__(self, database: PostgreSQL) -> None:
+    def __init__(self, database: LogDialect) -> None:
         self.database = database
 
     def __str__(self) -> str:
@@ -82,18 +72,18 @@ class WALDatabase(WALLocation):
 
     def exists(self) -> bool:
         with self._connect() as connection:
-            return _has_wal(connection)
+            return self.database.has_wal(connection)
 
     def is_missing(self) -> bool:
         """Whether the database has the data of a member, but not its WAL. Blocks."""
         with self._connect() as connection:
             tables = inspect(connection).get_table_names()
-            if _has_wal(connection) or not has_schema(connection):
+            if self.database.has_wal(connection) or not has_schema(connection):
                 return False
             members = buckets[Bucket.MEMBERS].name
             if members not in tables:  # its name before version 3 of the schema
                 members = Bucket.MEMBERS.value
-            return connection.exec_driver_sql(f"SELECT 1 FROM {members} LIMIT 1").fetchone() is not None
+            return connection.execute(select(literal_column("1")).select_from(table(members)).limit(1)).first() is not None
 
     @contextmanager
     def _connect(self) -> Iterator[Connection]:
@@ -108,12 +98,10 @@ class WALDatabase(WALLocation):
         try:
             connection = session.connect()
             with self.database.transaction(connection):
-                if _has_wal(connection):
+                if self.database.has_wal(connection):
                     raise FileExistsError(f"{self} already contains a Raft log")
-                for statement in _TABLES:
-                    connection.exec_driver_sql(statement)
-                for row in _first_rows(contents):
-                    connection.exec_driver_sql(_INSERT, row)
+                self.database.create_tables(connection, [raft_log_owner, raft_log])
+                _insert(connection, _first_rows(contents))
         except SQLAlchemyError as error:
             raise self.database.failure(error) from error
         finally:
@@ -158,17 +146,30 @@ class WALTable(DurableWAL):
         with self._connected() as session:
             session.confirm()
             if self._released:
-                session.execute("DELETE FROM raft_log WHERE number < %s", (self._released[0],))
+                session.execute(delete(raft_log).where(raft_log.c.number < self._released[0]))
                 self._released.popleft()
+
+    def append(self, hard_state: HardState | None, entries: Sequence[Entry]) -> None:
+        """See :meth:`DurableWAL.append`. Entries that are too large for one row are appended in several steps.
+
+        After a failure, the first ones may remain. That is as if the leader had sent only those.
+        """
+        limit_bytes = self._session.database.max_append_bytes
+        if limit_bytes is not None and len(entries) > 1:
+            *earlier, entries = _batches(entries, limit_bytes)
+            for batch in earlier:  # the new commit index may be in a later batch
+                state = hard_state and HardState(hard_state.term, hard_state.vote, self._hard_state.commit)
+                super().append(state, batch)
+        super().append(hard_state, entries)
 
     def recover(self) -> Recovered:
         """Take over the WAL and read it; see :meth:`WALDatabase.open`."""
-        connection = self._session.connect()
-        if not _has_wal(connection):
+        connection, database = self._session.connect(), self._session.database
+        if not database.has_wal(connection):
             raise FileNotFoundError(f"{self._name} does not contain a Raft log")
         self._session.take_over()
         contents = WALContents()
-        for row, highest in replay(connection, self._name, contents):
+        for row, highest in replay(database.wal_rows(connection), self._name, contents):
             if row.kind == RecordType.PROLOGUE:
                 self._segments.append(_Segment(row.number))
             else:
@@ -176,8 +177,8 @@ class WALTable(DurableWAL):
                 segment.highest_index = max(segment.highest_index, highest)
                 segment.size_bytes += len(row.payload)
             self._keep([row])
-        written = "SELECT extract(epoch FROM written) FROM raft_log WHERE number = %s"
-        contents.recovered.written_s = float(connection.exec_driver_sql(written, (self._last,)).scalar_one())
+        written = select(database.unix_time(raft_log.c.written)).where(raft_log.c.number == self._last)
+        contents.recovered.written_s = float(connection.execute(written).scalar_one())
         self._identity = contents.recovered.metadata
         self._resume(contents.recovered, contents.last_index)
         self._end_segment_if_replaced()
@@ -216,9 +217,9 @@ class WALTable(DurableWAL):
             ]
         with self._connected() as session:
             if len(rows) == 1:
-                session.insert(*rows[0])
+                session.insert(rows[0])
             else:
-                session.execute(f"{_INSERT}, (%s, %s, %s, %s)", (*rows[0], *rows[1]))
+                session.execute(insert(raft_log).values([row._asdict() for row in rows]))
                 self._segments.append(segment)
         segment.highest_index = max(segment.highest_index, highest)
         segment.size_bytes += len(payload)
@@ -260,11 +261,12 @@ class WALTable(DurableWAL):
             self._failure, self._stop_reason = str(error), error
             raise
         except BackendError as error:
+            session.disconnect()  # the next session may find a better server
             raise WALUnavailableError(f"the log's database is unavailable: {error}") from error
         except SQLAlchemyError as error:
             session.failed(error)
             reason = session.database.explain(error)
-            if isinstance(error, DBAPIError) and getattr(error.orig, "sqlstate", None) == DISK_FULL:
+            if session.database.is_disk_full(error):
                 raise DiskFullError(reason) from error
             raise WALUnavailableError(f"the log's database is unavailable: {reason}") from error
 
@@ -277,21 +279,34 @@ class WALTable(DurableWAL):
                 session.check_owner(connection)
                 # A record whose answer was lost is not acknowledged, and was or will be replaced by another one. After
                 # a failover it may be there again, as the last row, or with a prologue, as the last two.
-                last = connection.exec_driver_sql("SELECT max(number) FROM raft_log").scalar() or 0
+                last = connection.execute(select(func.max(raft_log.c.number))).scalar() or 0
                 first = max(min(last, self._last) - 1, 1)
                 if first < self._kept[0].number:
                     raise WALLostError(session.database.display_url)
-                connection.exec_driver_sql("DELETE FROM raft_log WHERE number >= %s", (first,))
-                for row in self._kept:
-                    if row.number >= first:
-                        connection.exec_driver_sql(_INSERT, row)
+                connection.execute(delete(raft_log).where(raft_log.c.number >= first))
+                _insert(connection, (row for row in self._kept if row.number >= first))
         except BaseException:
             session.disconnect()
             raise
 
 
-def _has_wal(connection: Connection) -> bool:
-    return has_own_table(connection, "raft_log", ("number", "kind", "last_index", "payload"))
+def _insert(connection: Connection, rows: Iterable[WALRow]) -> None:
+    for row in rows:
+        connection.execute(insert(raft_log), row._asdict())
+
+
+def _batches(entries: Iterable[Entry], limit_bytes: int) -> Iterator[list[Entry]]:
+    """Split entries into lists that stay within a size, unless they have only one entry."""
+    batch: list[Entry] = []
+    size = 0
+    for entry in entries:
+        size += len(entry.data) + _ENTRY_BYTES
+        if batch and size > limit_bytes:
+            yield batch
+            batch, size = [], len(entry.data) + _ENTRY_BYTES
+        batch.append(entry)
+    if batch:
+        yield batch
 
 
 def _first_rows(contents: Recovered) -> Iterator[WALRow]:
@@ -299,12 +314,5 @@ def _first_rows(contents: Recovered) -> Iterator[WALRow]:
     snapshot, state = contents.snapshot, contents.hard_state
     last = snapshot.index
     yield WALRow(1, int(RecordType.PROLOGUE), last, encode_prologue(contents.metadata, snapshot, state))
-    number = 2
-    batch: list[Entry] = []
-    size = 0
-    for entry in contents.entries:
-        batch.append(entry)
-        size += len(entry.data)
-        if size >= RECORD_BYTES or entry is contents.entries[-1]:
-            yield WALRow(number, int(RecordType.APPEND), last, encode_append(state, batch))
-            number, last, batch, size = number + 1, entry.index, [], 0
+    for number, batch in enumerate(_batches(contents.entries, RECORD_BYTES), 2):
+        yield WALRow(number, int(RecordType.APPEND), batch[0].index - 1, encode_append(state, batch))

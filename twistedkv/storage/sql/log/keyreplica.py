@@ -14,29 +14,25 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import Any, Final, NamedTuple
 
-from sqlalchemy import Connection, Engine
+from sqlalchemy import BigInteger, Connection, Engine, Text, bindparam, select
 from sqlalchemy.exc import SQLAlchemyError
 from twisted.logger import Logger
 
-from twistedkv.storage.backend import Bucket, main_of
+from twistedkv.storage.backend import BackendError, Bucket, main_of
 from twistedkv.storage.mvcc.chunks import REVISION
 from twistedkv.storage.mvcc.index import KeyIndex
 from twistedkv.storage.mvcc.loading import replay
 from twistedkv.storage.mvcc.store import META_COMPACTED, META_COMPACTION_DONE, META_REVISION, Store
-from twistedkv.storage.postgresql.dialect import ADVISORY_LOCK, LOCKS, PostgreSQL
+from twistedkv.storage.sql.log.dialect import LogDialect, MemberLock
 from twistedkv.storage.sql.dialect import disconnect
 from twistedkv.storage.sql.schema import VERSION, buckets, revisions, schema_version
 
 ROWS_PER_STEP: Final = 1_000
 KEYS_PER_STEP: Final = 10_000
-STATEMENT_TIMEOUT_MS: Final = 10_000
+STATEMENT_TIMEOUT_S: Final = 10
 
-_COLUMNS: Final = ", ".join(revisions.c.keys())
-_ROWS: Final = f"SELECT {_COLUMNS} FROM {revisions.name} WHERE revision > %s ORDER BY revision LIMIT %s"
-_EXISTING: Final = f"SELECT revision FROM {revisions.name} WHERE revision = ANY(%s)"
-_TABLE: Final = f"SELECT version, pg_relation_filenode('{revisions.name}') FROM {schema_version.name}"
-_RECORDS: Final = f"SELECT key, value FROM {buckets[Bucket.META].name}"
-_LOCKED: Final = f"SELECT count(*) FROM ({LOCKS}) AS lock WHERE key = {ADVISORY_LOCK}"
+_REVISION: Final = revisions.c.revision
+_ROWS: Final = select(revisions).where(_REVISION > bindparam("after", type_=BigInteger)).order_by(_REVISION)
 
 _log = Logger()
 
@@ -49,7 +45,7 @@ class _Content(NamedTuple):
     """A summary of the tables, to detect that their contents were replaced."""
 
     version: int  # of the schema
-    file: int  # of the table with the rows; changes with TRUNCATE and VACUUM FULL, or if the table is created again
+    file: int  # of the table with the rows; see LogDialect.file_of
     installed: bytes | None  # see KeyReplica
     revision: int
     compacted: int
@@ -68,7 +64,7 @@ class KeyReplica:
         installed: the key of the record that changes when a snapshot replaces all rows.
     """
 
-    def __init__(self, database: PostgreSQL, limit_bytes: int, installed: bytes) -> None:
+    def __init__(self, database: LogDialect, limit_bytes: int, installed: bytes) -> None:
         self._database = database
         self._limit_bytes = limit_bytes
         self._installed = installed
@@ -90,7 +86,7 @@ class KeyReplica:
         """
         try:
             if self._connection is None:
-                self._engine = self._engine or self._database.engine_with(_set_up)
+                self._engine = self._engine or self._database.watching_engine(STATEMENT_TIMEOUT_S)
                 self._connection = self._engine.connect()
             step = next(self._steps, None)
             if step is None:
@@ -99,6 +95,9 @@ class KeyReplica:
         except (ImportError, SQLAlchemyError) as error:  # ImportError: the driver is not installed
             self.close()
             raise ReplicaError(self._database.explain(error)) from error
+        except BackendError as error:
+            self.close()
+            raise ReplicaError(str(error)) from error
         except BaseException:
             self.close()
             raise
@@ -117,13 +116,13 @@ class KeyReplica:
             connection, content = self._connection, self._content
             assert connection is not None
             assert content is not None
-            if not connection.exec_driver_sql(_LOCKED).scalar_one():
+            if MemberLock.STATE not in self._database.held_locks(connection):
                 raise ReplicaError(f"{self._database.display_url}: another server has the database now")
             revision = max(content.compacted, main_of(self._last), 1)
             if revision != content.revision:
                 raise ReplicaError(f"{self._database.display_url} ends at revision {revision}, not {content.revision}")
             return Store(self._index, revision, content.compacted)
-        except (ReplicaError, SQLAlchemyError) as error:
+        except (BackendError, ReplicaError, SQLAlchemyError) as error:
             _log.info("loading all keys again: {error}", error=error)
             return None
         finally:
@@ -141,7 +140,7 @@ class KeyReplica:
         before = self._describe(connection)
         # Up to this revision, no compaction can delete a row that was not read.
         complete = max(main_of(self._last), self._content.revision) if self._content else before.swept
-        while rows := connection.exec_driver_sql(_ROWS, (self._last, ROWS_PER_STEP)).cursor.fetchall():
+        while rows := self._database.rows(connection, _ROWS.limit(ROWS_PER_STEP), {"after": self._last}):
             replay(self._index, rows)
             self._last = rows[-1][0]
             yield False
@@ -155,10 +154,10 @@ class KeyReplica:
         yield True
 
     def _describe(self, connection: Connection) -> _Content:
-        version, file = connection.exec_driver_sql(_TABLE).one()
+        version, file = connection.execute(select(schema_version.c.version, self._database.file_of(revisions))).one()
         if version != VERSION:
             raise ReplicaError(f"{self._database.display_url}: another release uses the database")
-        records = dict(connection.exec_driver_sql(_RECORDS).cursor.fetchall())
+        records = dict(self._database.rows(connection, select(buckets[Bucket.META]), {}))
         revision = int(records.get(META_REVISION, b"1"))
         compacted, swept = (int(records.get(name, b"-1")) for name in (META_COMPACTED, META_COMPACTION_DONE))
         return _Content(version, file, records.get(self._installed), revision, compacted, swept)
@@ -169,15 +168,11 @@ class KeyReplica:
         If such a key has a newer row, the next update reads that row.
         """
         gone: list[bytes] = []
+        query = select(_REVISION).where(self._database.among(_REVISION, bindparam("wanted", type_=Text)))
         newest = (each for chunk in self._index.chunks for each in zip(chunk.keys, chunk.column(REVISION), strict=True))
         while keys := {revision: key for key, revision in islice(newest, KEYS_PER_STEP)}:
-            existing = connection.exec_driver_sql(_EXISTING, ([*keys],)).scalars().all()
+            existing = connection.execute(query, {"wanted": ",".join(map(str, keys))}).scalars().all()
             gone += [keys[revision] for revision in keys.keys() - existing]
             yield False
         for key in gone:
             self._index.remove(key, b"")
-
-
-def _set_up(connection: Any) -> None:
-    connection.prepare_threshold = None  # a plan without the parameters could read and sort the whole table
-    connection.execute(f"SET statement_timeout = {STATEMENT_TIMEOUT_MS}")

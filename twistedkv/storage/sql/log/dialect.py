@@ -1,0 +1,140 @@
+"""What a database server must add to its :class:`~twistedkv.storage.sql.dialect.Dialect` to hold a member's WAL.
+
+It needs locks that belong to a session, that only one session of all servers can have, and that end with the session.
+:mod:`twistedkv.storage.sql.log.session` explains why that is enough.
+"""
+
+from __future__ import annotations
+
+from abc import abstractmethod
+from collections.abc import Callable, Iterator, Sequence
+from enum import Enum, auto
+from typing import Any, Final
+
+from sqlalchemy import ColumnElement, Connection, Engine, Table, extract, insert, select
+from sqlalchemy.exc import SQLAlchemyError
+
+from twistedkv.storage.sql.dialect import NO_LIMIT, Dialect, constant
+from twistedkv.storage.sql.log.rows import WALRow, replay
+from twistedkv.storage.sql.schema import has_own_table, raft_log
+from twistedkv.storage.wal.format import Recovered, WALContents
+
+ROWS_PER_PAGE: Final = 64  # each may have more than 1 MB
+
+
+class MemberLock(Enum):
+    """The locks of a process that serves a member. Each is held by the session that writes that part."""
+
+    STATE = auto()
+    WAL = auto()
+
+
+class LogDialect(Dialect):
+    """A type of database server that supports ``--log-in-storage`` and ``--standby``."""
+
+    has_transactional_ddl = True  # whether a rollback undoes CREATE TABLE
+    max_append_bytes: int | None = None  # of entries in one row, unless there is only one
+
+    @abstractmethod
+    def lock_wal(self, connection: Any, wait_s: float) -> bool:
+        """Set up a new driver connection for durable commits, and lock the WAL. Returns whether it got the lock.
+
+        Raises:
+            BackendError: the server could lose commits, or give the lock to a second process.
+        """
+
+    @abstractmethod
+    def unlock_wal(self, connection: Connection) -> None:
+        """Release the lock. The server would only notice the end of the session a moment later."""
+
+    @abstractmethod
+    def end_if_silent(self, silence_s: int) -> str:
+        """The statement that makes the server end this session if it receives nothing for so long."""
+
+    @abstractmethod
+    def held_locks(self, connection: Connection) -> set[MemberLock]:
+        """The locks of this member that any session has."""
+
+    @abstractmethod
+    def end_state_session(self, connection: Connection) -> bool:
+        """End the session that has locked the state, if any. If that is not allowed, warn and return False."""
+
+    @abstractmethod
+    def lock_authority(self, connection: Connection) -> None:
+        """Wait for the lock of the member's CA, and keep it at least until the open transaction ends."""
+
+    @abstractmethod
+    def begin_watching(self, connection: Any, timeout_s: int) -> None:
+        """Set up a new driver connection that locks neither the WAL nor the state, with a limit for each statement."""
+
+    @abstractmethod
+    def keeps_session(self, error: SQLAlchemyError) -> bool:
+        """Whether it is certain that the server has rejected the statement, and that the session still exists."""
+
+    def watching_engine(self, timeout_s: int) -> Engine:
+        """Create an engine for :meth:`begin_watching`."""
+        return self.engine_with(lambda connection: self.begin_watching(connection, timeout_s))
+
+    def is_disk_full(self, error: SQLAlchemyError) -> bool:
+        """Whether the statement has failed because the server has no room."""
+        return False
+
+    def confirm(self, connection: Connection) -> None:
+        """Get an answer in the session of the WAL.
+
+        Raises:
+            BackendError: this server must not have the WAL any more.
+        """
+        connection.execute(select(constant(1)))
+
+    def check_commit(self, connection: Connection) -> None:
+        """Raise SQLAlchemyError if a commit in this session has returned although it is not as durable as promised."""
+
+    def skip_replicas(self, connection: Connection) -> None:
+        """Let later commits of this session return without waiting for other servers, if that is possible."""
+
+    def create_tables(self, connection: Connection, tables: Sequence[Table]) -> None:
+        """Create those of the tables that do not exist. A transaction is open before and after this call."""
+        for table in tables:
+            table.create(connection, checkfirst=True)
+        if not self.has_transactional_ddl:
+            connection.exec_driver_sql("BEGIN")
+
+    def has_wal(self, connection: Connection) -> bool:
+        """Whether the database has a WAL.
+
+        Raises:
+            BackendError: another program has a table with its name.
+        """
+        if not has_own_table(connection, raft_log.name, WALRow._fields):
+            return False
+        # An interrupted creation may leave the table without rows.
+        return self.has_transactional_ddl or connection.execute(select(raft_log.c.number).limit(1)).first() is not None
+
+    def wal_writer(self, connection: Connection) -> Callable[[WALRow], object]:
+        """A function that commits one row in this session, or raises SQLAlchemyError. Each write waits for it."""
+        return lambda row: connection.execute(insert(raft_log), row._asdict())
+
+    def wal_rows(self, connection: Connection) -> Iterator[WALRow]:
+        """All rows of the WAL, in order. They are not all in memory at once."""
+        number, last = raft_log.c.number, 0
+        page = select(*raft_log.c[WALRow._fields]).order_by(number).limit(ROWS_PER_PAGE)
+        while rows := connection.execute(page.where(number > last)).all():
+            yield from map(WALRow._make, rows)
+            last = rows[-1].number
+
+    def read_wal(self, connection: Connection, name: str) -> Recovered | None:
+        if not self.has_wal(connection):
+            return None
+        contents = WALContents()
+        for _ in replay(self.wal_rows(connection), name, contents):
+            pass
+        return contents.recovered
+
+    def unix_time(self, moment: ColumnElement[Any]) -> ColumnElement[Any]:
+        """The seconds from 1970 until a :class:`~twistedkv.storage.sql.schema.Moment`."""
+        return extract("epoch", moment)
+
+    def file_of(self, table: Table) -> ColumnElement[int]:
+        """A number that changes if the table is truncated or created again; constant if the server has none."""
+        return constant(0)
