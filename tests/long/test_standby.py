@@ -6,8 +6,9 @@ import time
 from statistics import median
 
 from tests.long import scaled
-from tests.postgresql.standbycase import StandbyCase, SuspendedProcessMixin, TakeoverMixin
+from tests.mysql.logcase import LogServer
 from tests.support.load.manykeys import check_keys, load_keys
+from tests.support.load.standbycase import StandbyCase, SuspendedProcessMixin, TakeoverMixin
 from tests.support.servers.cluster import until
 
 KEYS = 400_000
@@ -49,3 +50,16 @@ class SuspendedProcessTests(SuspendedProcessMixin, StandbyCase):
         """The old process also ends, with an error status."""
         super().test_nothing_is_acknowledged_twice()
         self.assertEqual(self.pair.standby.wait_for_end(), 1)
+
+
+class ManyTakeoversOnMySQLTests(ManyTakeoversTests):
+    new_server = LogServer
+    rounds = scaled(20)
+
+
+class ManyKeysOnMySQLTests(ManyKeysTests):
+    new_server = LogServer
+
+
+class SuspendedProcessOnMySQLTests(SuspendedProcessTests):
+    new_server = LogServer

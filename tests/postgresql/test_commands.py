@@ -15,8 +15,8 @@ from twistedkv.app.data.urls import recorded_storage
 from twistedkv.cli.main import main
 from twistedkv.pb.etcdserver_pb2 import Metadata
 from twistedkv.raft.messages import HardState
+from twistedkv.storage.postgresql.log import PostgreSQLWithLog
 from twistedkv.storage.sql.log import session as walsession
-from twistedkv.storage.postgresql.dialect import PostgreSQL
 from twistedkv.storage.sql.log.table import WALDatabase
 from twistedkv.storage.wal.directory import WALDirectory
 from twistedkv.storage.wal.disk import Disk
@@ -46,7 +46,7 @@ class CopyTests(StorageCase):
         url = new_schema()
         text = url.set(drivername="postgresql").render_as_string(hide_password=False)
         self.succeed("copy", self.source, text)
-        location = WALDatabase(PostgreSQL(url))
+        location = WALDatabase(PostgreSQLWithLog(url))
         location.create(LOG)
         self.patch(walsession, "LOCK_WAIT_S", 0.01)
         return text, location
@@ -131,7 +131,7 @@ class RestoreTests(StorageCase):
         self.assertEqual(result.exit_code, 0, result.output)
         self.assertIn("start the member with --log-in-storage", result.output)
         self.assertFalse((self.directory / "data" / "wal").exists())
-        wal, recovered = WALDatabase(PostgreSQL(url)).open()
+        wal, recovered = WALDatabase(PostgreSQLWithLog(url)).open()
         wal.close()
         self.assertEqual(recovered.snapshot.conf_state.voters, (Metadata.FromString(recovered.metadata).NodeID,))
         self.assertIn("already has", str(self.restore("other", *storage, "--initial-cluster-token", "other").exception))

@@ -15,7 +15,7 @@ from twistedkv.app.pki.shared import shared_authority
 from twistedkv.storage.backend import Batch
 from twistedkv.storage.contract import put
 from twistedkv.storage.postgresql import dialect as postgresql
-from twistedkv.storage.postgresql.dialect import PostgreSQL
+from twistedkv.storage.postgresql.log import PostgreSQLWithLog
 from twistedkv.storage.sql.backend import SQLBackend
 
 # As earlier releases have left them.
@@ -43,7 +43,7 @@ class CopyTests(SynchronousTestCase):
         )
 
     def open(self) -> SQLBackend:
-        backend = SQLBackend(PostgreSQL(self.server.url))
+        backend = SQLBackend(PostgreSQLWithLog(self.server.url))
         backend.open()
         self.addCleanup(backend.close)
         return backend
@@ -73,7 +73,7 @@ class CopyTests(SynchronousTestCase):
     def test_new_database(self) -> None:
         """Its tables can be dumped and published."""
         directory = Path(self.mktemp())
-        with shared_authority(PostgreSQL(self.server.url), directory):
+        with shared_authority(PostgreSQLWithLog(self.server.url), directory):
             ensure_certificates(directory)
         self.check_authority()
         self.check_publication()

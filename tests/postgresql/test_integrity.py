@@ -9,10 +9,10 @@ from twistedkv.raft.messages import HardState, SnapshotMeta
 from twistedkv.server.integrity.faults import Repair
 from twistedkv.state.apply import META_APPLIED_INDEX, META_INSTALLED
 from twistedkv.storage.backend import BackendError, Bucket
-from twistedkv.storage.sql.log import table as logtable
-from twistedkv.storage.postgresql.dialect import PostgreSQL
-from twistedkv.storage.sql.log.table import WALDatabase
+from twistedkv.storage.postgresql.log import PostgreSQLWithLog
 from twistedkv.storage.sql.backend import SQLBackend
+from twistedkv.storage.sql.log import table as logtable
+from twistedkv.storage.sql.log.table import WALDatabase
 from twistedkv.storage.wal.format import Recovered
 
 
@@ -26,7 +26,7 @@ class PostgreSQLCheckTests(SQLDamage, FaultCase):
         super().setUp()
 
     def make_backend(self) -> SQLBackend:
-        return SQLBackend(PostgreSQL(self.url))
+        return SQLBackend(PostgreSQLWithLog(self.url))
 
     def create_wal(self, last: int, snapshot: int = 0) -> None:
         """Put a log with the entries up to ``last`` into the database, instead of the one that is there."""
@@ -35,7 +35,7 @@ class PostgreSQLCheckTests(SQLDamage, FaultCase):
         contents = Recovered(
             b"m", SnapshotMeta(snapshot, 1), HardState(1, 1, last), entries(snapshot + 1, last - snapshot)
         )
-        WALDatabase(PostgreSQL(self.url)).create(contents)
+        WALDatabase(PostgreSQLWithLog(self.url)).create(contents)
 
     def test_log(self) -> None:
         """A log in the database has no gaps, and continues the state in the other tables."""

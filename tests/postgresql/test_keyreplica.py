@@ -21,10 +21,10 @@ from twistedkv.state.cluster.members import bootstrap_changes
 from twistedkv.storage.backend import Batch, Bucket
 from twistedkv.storage.mvcc.store import META_COMPACTION_DONE, META_REVISION
 from twistedkv.storage.postgresql import dialect as postgresql
-from twistedkv.storage.sql.log import keyreplica
-from twistedkv.storage.postgresql.dialect import PostgreSQL
-from twistedkv.storage.sql.log.keyreplica import KeyReplica, ReplicaError
+from twistedkv.storage.postgresql.log import PostgreSQLWithLog
 from twistedkv.storage.sql.backend import SQLBackend
+from twistedkv.storage.sql.log import keyreplica
+from twistedkv.storage.sql.log.keyreplica import KeyReplica, ReplicaError
 
 
 class WatchedMember(Member):
@@ -33,10 +33,10 @@ class WatchedMember(Member):
     def __init__(self, limit_bytes: int, dice: Random) -> None:
         super().__init__(1 << 20)
         url = self.url = new_schema()
-        self.database = PostgreSQL(url)
+        self.database = PostgreSQLWithLog(url)
         self.backend = SQLBackend(self.database)  # type: ignore[assignment]
         self.backend.open()
-        self.replica = KeyReplica(PostgreSQL(url), limit_bytes, META_INSTALLED)
+        self.replica = KeyReplica(PostgreSQLWithLog(url), limit_bytes, META_INSTALLED)
         self._dice = dice
 
     def flush(self) -> None:
@@ -204,7 +204,7 @@ class KeyReplicaTests(SynchronousTestCase):
 
     def test_database_without_tables(self) -> None:
         """The first process may not have created its tables yet, or have others."""
-        replica = KeyReplica(PostgreSQL(new_schema()), 0, META_INSTALLED)
+        replica = KeyReplica(PostgreSQLWithLog(new_schema()), 0, META_INSTALLED)
         self.assertRaises(ReplicaError, replica.update)
         member = self.member()
         with connect(member.url) as other:

@@ -8,6 +8,7 @@ from pathlib import Path
 from tempfile import mkdtemp
 
 from psycopg import OperationalError
+from sqlalchemy import text
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.servers.cluster import until
@@ -16,10 +17,11 @@ from tests.support.walcase import entries
 from twistedkv.storage.backend import BackendError
 from twistedkv.storage.postgresql import dialect as postgresql
 from twistedkv.storage.postgresql import libpq
-from twistedkv.storage.postgresql.dialect import ADVISORY_LOCK, PostgreSQL
+from twistedkv.storage.postgresql.locks import ADVISORY_LOCK, LOCKS
+from twistedkv.storage.postgresql.log import PostgreSQLWithLog
 from twistedkv.storage.postgresql.url import parse
-from twistedkv.storage.sql.log.table import WALDatabase
 from twistedkv.storage.sql.backend import SQLBackend
+from twistedkv.storage.sql.log.table import WALDatabase
 from twistedkv.storage.wal.base import WALUnavailableError
 from twistedkv.storage.wal.format import Recovered
 
@@ -35,7 +37,7 @@ class AnswerTests(SynchronousTestCase):
         self.other = connect(self.server.url)
         self.addCleanup(self.other.close)
         self.other.execute("ALTER ROLE twistedkv SET client_min_messages = error")  # must not hide the warnings
-        self.location = WALDatabase(PostgreSQL(self.server.url))
+        self.location = WALDatabase(PostgreSQLWithLog(self.server.url))
         self.location.create(Recovered(b"meta"))
         self.wal, _ = self.location.open()
         self.addCleanup(self.wal.close)
@@ -60,7 +62,7 @@ class AnswerTests(SynchronousTestCase):
         until("a commit waits", lambda: bool(self.other.execute(f"SELECT pg_cancel_backend(pid) {WAITING}").fetchone()))
 
     def until_unlocked(self) -> None:
-        until("the session has ended", lambda: not self.other.execute(postgresql.LOCKS).fetchone())
+        until("the session has ended", lambda: not self.other.execute(LOCKS).fetchone())
 
     def test_cancelled_wait_for_the_standby(self) -> None:
         """A row that only the primary has is not acknowledged: not at first, after a reconnection, or a restart."""
@@ -85,7 +87,7 @@ class AnswerTests(SynchronousTestCase):
 
     def test_failed_prepare(self) -> None:
         """The first write of a session reports a locked table, and the next one succeeds."""
-        self.wal._session.execute("SET lock_timeout = 1")
+        self.wal._session.execute(text("SET lock_timeout = 1"))
         with self.other.transaction():
             self.other.execute("LOCK TABLE raft_log")
             error = self.assertRaises(WALUnavailableError, self.wal.append, None, entries(1, 1))
@@ -102,7 +104,7 @@ class AnswerTests(SynchronousTestCase):
             " ALTER ROLE one SET role = kv; ALTER ROLE two SET role = kv; UPDATE raft_log_owner SET process = 'one'"
         )
         self.patch(postgresql, "STATE_SILENCE_S", 1)
-        first, second = (PostgreSQL(self.server.url.set(username=name)) for name in ("one", "two"))
+        first, second = (PostgreSQLWithLog(self.server.url.set(username=name)) for name in ("one", "two"))
         suspended = SQLBackend(first)
         suspended.open()
         self.addCleanup(suspended.close)
@@ -110,7 +112,7 @@ class AnswerTests(SynchronousTestCase):
         self.addCleanup(WALDatabase(second).open()[0].close)
         until(
             "the session has ended",
-            lambda: not self.other.execute(f"{postgresql.LOCKS} AND objid = {ADVISORY_LOCK}").fetchone(),
+            lambda: not self.other.execute(f"{LOCKS} AND objid = {ADVISORY_LOCK}").fetchone(),
         )
 
 

@@ -9,14 +9,16 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.servers.postgresql import WAIT_S, connect, new_schema
 from twistedkv.storage.backend import BackendError
-from twistedkv.storage.postgresql.dialect import ADVISORY_LOCK, WAL_LOCK, PostgreSQL
+from twistedkv.storage.postgresql.locks import ADVISORY_LOCK, WAL_LOCK, keys_of
+from twistedkv.storage.postgresql.log import PostgreSQLWithLog
+from twistedkv.storage.sql.log.dialect import MemberLock
 from twistedkv.storage.sql.log.lockmonitor import LockMonitor
 
 
 class LockMonitorTests(SynchronousTestCase):
     def setUp(self) -> None:
         self.url = new_schema()
-        self.monitor = LockMonitor(PostgreSQL(self.url))
+        self.monitor = LockMonitor(PostgreSQLWithLog(self.url))
         self.addCleanup(self.monitor.close)
 
     def lock(self, key: int) -> psycopg.Connection[tuple[object, ...]]:
@@ -26,7 +28,7 @@ class LockMonitorTests(SynchronousTestCase):
         session.execute("SELECT pg_advisory_lock(%s)", (key,))
         return session
 
-    def wait_for(self, held: set[int]) -> None:
+    def wait_for(self, held: set[MemberLock]) -> None:
         """Wait for the server, which notices the end of a session a moment later."""
         deadline = time.monotonic() + WAIT_S
         while self.monitor.held() != held:
@@ -34,15 +36,18 @@ class LockMonitorTests(SynchronousTestCase):
 
     def test_locks(self) -> None:
         """Each lock is seen from when a session has it until the session has ended. Other locks are not."""
-        self.lock(ADVISORY_LOCK + (1 << 32))
+        self.lock(ADVISORY_LOCK + (1 << 32))  # in another schema
+        self.lock(ADVISORY_LOCK)  # of an earlier release, which has no tables here
+        with connect(self.url) as session:
+            (state,), (wal,) = (keys_of(lock, session.execute) for lock in (ADVISORY_LOCK, WAL_LOCK))
         self.lock(1)
         self.assertEqual(self.monitor.held(), set())
-        data = self.lock(ADVISORY_LOCK)
-        self.assertEqual(self.monitor.held(), {ADVISORY_LOCK})
-        log = self.lock(WAL_LOCK)
-        self.assertEqual(self.monitor.held(), {ADVISORY_LOCK, WAL_LOCK})
+        data = self.lock(state)
+        self.assertEqual(self.monitor.held(), {MemberLock.STATE})
+        log = self.lock(wal)
+        self.assertEqual(self.monitor.held(), {MemberLock.STATE, MemberLock.WAL})
         data.close()
-        self.wait_for({WAL_LOCK})
+        self.wait_for({MemberLock.WAL})
         log.close()
         self.wait_for(set())
 

@@ -12,7 +12,8 @@ from tests.support.servers.cluster import until
 from tests.support.servers.postgresql import connect
 from tests.support.servers.processes import HANG_S, TwistedkvProcess
 from twistedkv.pb import rpc_pb2 as pb
-from twistedkv.storage.postgresql.dialect import ADVISORY_LOCK, LOCK_WAIT_S, WAL_LOCK
+from twistedkv.storage.postgresql.dialect import LOCK_WAIT_S
+from twistedkv.storage.postgresql.locks import ADVISORY_LOCK, WAL_LOCK, keys_of
 
 WRITES = 100  # acknowledged between two disturbances
 
@@ -96,7 +97,7 @@ class LogInStorageTests(LogInStorageCase):
         for number, lock in enumerate((WAL_LOCK, ADVISORY_LOCK), 1):
             member.stop()
             with connect(self.database.url) as other:
-                other.execute("SELECT pg_advisory_lock(%s)", (lock,))
+                other.execute("SELECT pg_advisory_lock(%s)", keys_of(lock, other.execute))
                 member.spawn()
                 until("it waits", lambda number=number: member.log_tail().count("waiting for another") == number)  # type: ignore[misc]
                 began_s = time.monotonic()

@@ -6,12 +6,11 @@ import asyncio
 import json
 import subprocess
 
-from tests.postgresql.standbycase import StandbyCase, SuspendedProcessMixin, TakeoverMixin
 from tests.support.clients.etcdctl import environment_for
 from tests.support.clients.library import client_of
+from tests.support.load.standbycase import RestartMixin, StandbyCase, SuspendedProcessMixin, TakeoverMixin
 from tests.support.programs import require
 from tests.support.servers.case import ServerCase
-from tests.support.servers.cluster import until
 from tests.support.servers.owncertificates import OwnCertificatesProcess
 from tests.support.servers.postgresql import Server
 from tests.support.servers.processes import HANG_S
@@ -21,15 +20,8 @@ from twistedkv.errors import Code, KVError, NotServingError
 from twistedkv.pb import rpc_pb2 as pb
 
 
-class TakeoverTests(TakeoverMixin, StandbyCase):
-    def test_restart_of_the_database(self) -> None:
-        """When the database server restarts, both processes lose their sessions, and the same one continues."""
-        client = self.client(self.pair.active)
-        self.pair.database.stop()
-        self.pair.database.start()
-        until("writes continue", lambda: client.call(pb.PutRequest(key=b"a")).code == 0)
-        self.pair.standby.wait_until_waiting()
-        self.assertEqual(client.call(pb.PutRequest(key=b"a")).code, 0)
+class TakeoverTests(TakeoverMixin, RestartMixin, StandbyCase):
+    """The process that serves is killed, or the server."""
 
 
 class ClientTests(StandbyCase):

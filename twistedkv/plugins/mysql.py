@@ -18,10 +18,12 @@ class MySQLPlugin:
 
     def make(self, url: str) -> Backend:
         """Return a backend for this database."""
-        from twistedkv.storage.mysql.dialect import MySQL  # slow to import, so only when needed
+        from twistedkv.storage.mysql.log import MySQLWithLog  # slow to import, so only when needed
         from twistedkv.storage.sql.backend import SQLBackend
+        from twistedkv.storage.sql.log.table import WALDatabase
 
-        return SQLBackend(MySQL(parse(url)))
+        database = MySQLWithLog(parse(url))
+        return SQLBackend(database, WALDatabase(database))
 
 
 mysql = MySQLPlugin()

@@ -53,6 +53,11 @@ class Server:
         _copy(_empty_data(self._tools, self._user), self.data)
         self.start()
 
+    @property
+    def storage(self) -> str:
+        """Its URL for ``--storage``."""
+        return self.url.set(drivername="postgresql").render_as_string(hide_password=False)
+
     def start(self) -> None:
         """Start it and wait until it accepts connections."""
         options = f"-c listen_addresses='' -k {self.directory} {self._settings}"

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import closing
 from pathlib import Path
+from typing import Any
 
 from tests.support.clients.v3 import connect_http
 from tests.support.servers.cluster import until
@@ -33,20 +34,20 @@ class StandbyProcess(TwistedkvProcess):
 
 def standby_options(database: Server) -> tuple[str, ...]:
     """The options of each process of a member that has everything in this database."""
-    url = database.url.set(drivername="postgresql").render_as_string(hide_password=False)
-    return "--storage", url, "--log-in-storage", "--standby"
+    return "--storage", database.storage, "--log-in-storage", "--standby"
 
 
 class StandbyPair:
-    """A member in a PostgreSQL server of its own, and two processes for it on different ports.
+    """A member in a database server of its own, and two processes for it on different ports.
 
     Args:
         directory: for the processes. Each has a data directory of its own there.
         options: of both.
+        new_server: starts the database server.
     """
 
-    def __init__(self, directory: Path, options: Sequence[str] = ()) -> None:
-        self.database = Server()
+    def __init__(self, directory: Path, options: Sequence[str] = (), new_server: Callable[[], Any] = Server) -> None:
+        self.database = new_server()
         tls = TLSFiles.make(directory / "tls")
         options = (*options, *standby_options(self.database))
         self.active, self.standby = (StandbyProcess(directory / name, tls, options) for name in ("one", "two"))

@@ -120,7 +120,9 @@ def defragment(config: Config) -> None:
         backend.sync()
 
 
-def copy_storage(source: str, target: str, data_dir: Path | None, progress: OnRow, password_commands: tuple[str, str] = ("", "")) -> tuple[str, bool]:
+def copy_storage(
+    source: str, target: str, data_dir: Path | None, progress: OnRow, password_commands: tuple[str, str] = ("", "")
+) -> tuple[str, bool]:
     """Copy a stopped member's database to an empty one, and compare them. After an error the target is still empty.
 
     A WAL in the source is copied, too. A target that is equal to the source already is accepted.

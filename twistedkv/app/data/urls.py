@@ -16,10 +16,10 @@ from twisted.logger import Logger
 from twisted.plugin import getPlugins
 
 from twistedkv import plugins
-from twistedkv.storage.capabilities import Capabilities
 from twistedkv.app.data.directory import DATABASE_NAME
 from twistedkv.privatefiles import replace_file
 from twistedkv.storage.backend import Backend, BackendError
+from twistedkv.storage.capabilities import Capabilities
 from twistedkv.storage.interfaces import IStoragePlugin
 from twistedkv.storage.mysql import url as mysqlurl
 from twistedkv.storage.postgresql import url as postgresqlurl

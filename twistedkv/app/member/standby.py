@@ -31,7 +31,7 @@ from twistedkv.server.persistence.worker import StorageWorker
 from twistedkv.server.repeatederror import RepeatedError
 from twistedkv.state.apply import META_INSTALLED
 from twistedkv.storage.backend import BackendError
-from twistedkv.storage.sql.log.dialect import LogDialect, MemberLock
+from twistedkv.storage.sql.log.dialect import MemberLock
 from twistedkv.storage.sql.log.keyreplica import KeyReplica
 from twistedkv.storage.sql.log.lockmonitor import LockMonitor
 
@@ -60,7 +60,9 @@ class StandbyService(Service):
     ) -> None:
         database = wal_database(config)
         if database is None:
-            raise BackendError(f"--standby requires a PostgreSQL, MySQL or MariaDB database, not {without_password(config.storage)}")
+            raise BackendError(
+                f"--standby requires a PostgreSQL, MySQL or MariaDB database, not {without_password(config.storage)}"
+            )
         self.preloader: KeyPreloader | None = None
         self._config = config
         self._following: Deferred[None] | None = None

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 from cryptography import x509
 from sqlalchemy import delete, insert, select
@@ -25,7 +25,7 @@ from twistedkv.privatefiles import make_directory, replace_file
 from twistedkv.protocols.tls.certificates import common_name
 from twistedkv.protocols.tls.issued import CA_NAME, is_our_authority
 from twistedkv.storage.backend import BackendError
-from twistedkv.storage.sql.log.dialect import LogDialect, MemberLock
+from twistedkv.storage.sql.log.dialect import LogDialect
 from twistedkv.storage.sql.schema import allow_copies, authority, has_own_table, has_schema
 
 STATEMENT_TIMEOUT_S: Final = 10

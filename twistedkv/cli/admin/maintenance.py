@@ -6,7 +6,6 @@ from typing import TYPE_CHECKING
 
 import click
 
-from twistedkv.cli.arguments import password_command_option
 from twistedkv.admin.servers import ask_all, get_status
 from twistedkv.cli.admin.servers import cluster_option, selected_endpoints
 from twistedkv.cli.arguments import (
@@ -14,6 +13,7 @@ from twistedkv.cli.arguments import (
     ignored_arguments,
     ignored_timeout_option,
     parse_hex_id,
+    password_command_option,
     storage_option,
 )
 from twistedkv.cli.command import Command, Group

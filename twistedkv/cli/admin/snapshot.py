@@ -14,11 +14,11 @@ from typing import TYPE_CHECKING, BinaryIO
 
 import click
 
-from twistedkv.cli.arguments import password_command_option
 from twistedkv.cli.arguments import (
     exact_arguments,
     ignored_timeout_option,
     log_in_storage_option,
+    password_command_option,
     storage_option,
 )
 from twistedkv.cli.command import Command, Group, settings

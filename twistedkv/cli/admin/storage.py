@@ -7,9 +7,8 @@ from pathlib import Path
 
 import click
 
-from twistedkv.cli.arguments import password_command_option
 from twistedkv.cli.admin.snapshot import file_errors, snapshot_input
-from twistedkv.cli.arguments import exact_arguments, log_in_storage_option, storage_option
+from twistedkv.cli.arguments import exact_arguments, log_in_storage_option, password_command_option, storage_option
 from twistedkv.cli.command import Group
 from twistedkv.cli.failures import CommandError
 from twistedkv.cli.output import write_lines
@@ -28,7 +27,9 @@ def storage() -> None:
 @password_command_option
 @log_in_storage_option
 @click.option("--wal-dir", metavar="DIR", help="etcd's --wal-dir; for a snapshot, where to create the write-ahead log.")
-def import_data(source: str, to: str, storage: str, storage_password_command: str, log_in_storage: bool, wal_dir: str | None) -> None:
+def import_data(
+    source: str, to: str, storage: str, storage_password_command: str, log_in_storage: bool, wal_dir: str | None
+) -> None:
     """Convert the data directory of a stopped etcd member (3.4 to 3.7) into the new data directory TO.
 
     Start twistedkv in TO with etcd's options, except --wal-dir. It takes the etcd member's place in the cluster, with
@@ -42,7 +43,15 @@ def import_data(source: str, to: str, storage: str, storage_password_command: st
 
     log = Path(wal_dir) if wal_dir else None
     with file_errors(), progress("Importing") as report:
-        config = load_config({"data-dir": str(target), "storage": storage, "storage-password-command": storage_password_command, "log-in-storage": str(log_in_storage)}, {})
+        config = load_config(
+            {
+                "data-dir": str(target),
+                "storage": storage,
+                "storage-password-command": storage_password_command,
+                "log-in-storage": str(log_in_storage),
+            },
+            {},
+        )
         if origin.is_dir():
             import_member(config, origin, log, report)
         else:
@@ -58,7 +67,9 @@ def import_data(source: str, to: str, storage: str, storage_password_command: st
 )
 @click.option("--from-password-command", metavar="COMMAND", default="", help="Command that prints FROM's password.")
 @click.option("--storage-password-command", metavar="COMMAND", default="", help="Command that prints TO's password.")
-def copy(source: str, target: str, data_dir: str | None, from_password_command: str, storage_password_command: str) -> None:
+def copy(
+    source: str, target: str, data_dir: str | None, from_password_command: str, storage_password_command: str
+) -> None:
     """Copy a stopped member's data to another database.
 
     FROM and TO are URLs as for twistedkv's option --storage. TO must be empty, and may be another kind of database. The

@@ -80,7 +80,9 @@ def refusals(settings: Mapping[str, str]) -> Iterator[str]:
     if not is_galera(settings):
         if "galera" in settings.get("wsrep_provider", "") and settings.get("wsrep_provider_options"):
             yield "this Galera node would keep writes to itself; turn on wsrep_on"
-    elif split := re.search(r"(pc\.ignore_(?:sb|quorum)) = (?:true|yes|on|1)", settings["wsrep_provider_options"], re.I):
+    elif split := re.search(
+        r"(pc\.ignore_(?:sb|quorum)) = (?:true|yes|on|1)", settings["wsrep_provider_options"], re.I
+    ):
         yield f"both parts of a split cluster would accept writes; turn off {split[1]} in wsrep_provider_options"
 
 

@@ -40,13 +40,12 @@ from sqlalchemy.exc import DBAPIError, OperationalError, SQLAlchemyError
 from twisted.logger import Logger
 
 from twistedkv.storage.backend import BackendError, DatabaseInUseError, DatabaseUnavailableError, RevisionRow, Size
-from twistedkv.storage.postgresql.url import ENCODING, LOCATION
 from twistedkv.storage.postgresql.locks import ADVISORY_LOCK, keys_of
+from twistedkv.storage.postgresql.url import ENCODING, LOCATION
 from twistedkv.storage.postgresql.views import PostgreSQLExpressions
 from twistedkv.storage.sql.dialect import IN_USE, Dialect, Query, constant
 from twistedkv.storage.sql.schema import DELETED, HEAD_BYTES, head, key_revisions, metadata, revisions, schema_version
 from twistedkv.storage.wal.base import NO_ANSWER, NO_ANSWER_S
-from twistedkv.storage.wal.format import Recovered, WALContents
 
 if TYPE_CHECKING:
     from twistedkv.storage.postgresql.libpq import DriverConnection

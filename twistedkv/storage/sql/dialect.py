@@ -31,9 +31,9 @@ from sqlalchemy import (
 )
 from sqlalchemy.exc import DBAPIError, OperationalError, SQLAlchemyError
 
-from twistedkv.storage.sql.passwords import run_password_command
 from twistedkv.storage.backend import BackendError, DatabaseUnavailableError, RevisionRow, Size
 from twistedkv.storage.paging import Visit
+from twistedkv.storage.sql.passwords import run_password_command
 from twistedkv.storage.sql.views.expressions import Expressions
 from twistedkv.storage.wal.format import Recovered
 
@@ -71,13 +71,21 @@ class Dialect(ABC):
         """Run this command for each new connection, and pass its output to the driver as ``password``."""
         self._password_command = command
 
+    def fresh_password(self) -> str | None:
+        """The output of the password command; None without a command. Blocks.
+
+        Raises:
+            DatabaseUnavailableError: the command has failed.
+        """
+        try:
+            return run_password_command(self._password_command, self._interrupted) if self._password_command else None
+        except ValueError as error:
+            reason = f"the password command {error}; run it yourself to see why"
+            raise DatabaseUnavailableError(f"{self.display_url}: {reason}") from None
+
     def _add_password(self, _dialect: object, _record: object, _arguments: object, options: dict[str, Any]) -> None:
-        if self._password_command:
-            try:
-                options["password"] = run_password_command(self._password_command, self._interrupted)
-            except ValueError as error:
-                reason = f"the password command {error}; run it yourself to see why"
-                raise DatabaseUnavailableError(f"{self.display_url}: {reason}") from None
+        if password := self.fresh_password():
+            options["password"] = password
 
     def engine(self) -> Engine:
         """Create the engine. Each new connection, also after a loss, is set up and locked before its first use."""

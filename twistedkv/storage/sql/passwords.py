@@ -22,7 +22,7 @@ def run_password_command(command: str, interrupted: Event) -> str:
         ValueError: there is no password. The message has neither the output nor the arguments, which may be secret.
     """
     try:
-        process = subprocess.Popen(  # noqa: S603 - the operator has chosen it
+        process = subprocess.Popen(
             shlex.split(command) or [""],
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,

@@ -38,9 +38,9 @@ from sqlalchemy import (
     update,
 )
 from sqlalchemy.exc import DBAPIError, OperationalError
+from sqlalchemy.ext.compiler import compiles
 from sqlalchemy.schema import CreateColumn
 from sqlalchemy.sql.functions import FunctionElement
-from sqlalchemy.ext.compiler import compiles
 from twisted.logger import Logger
 
 from twistedkv.storage.backend import BackendError, Bucket

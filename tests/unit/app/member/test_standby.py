@@ -9,9 +9,9 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.support.workers import InlineWorker
 from twistedkv.app.member.standby import CHECK_INTERVAL_S, RECONNECT_CHECKS, Standby
 from twistedkv.storage.backend import BackendError
-from twistedkv.storage.postgresql.dialect import ADVISORY_LOCK, WAL_LOCK
+from twistedkv.storage.sql.log.dialect import MemberLock
 
-BOTH = {ADVISORY_LOCK, WAL_LOCK}
+BOTH = {MemberLock.STATE, MemberLock.WAL}
 AWAY = BackendError("connection refused")
 
 
@@ -19,10 +19,10 @@ class ScriptedMonitor:
     """Returns or raises what the test has set."""
 
     def __init__(self) -> None:
-        self.found: set[int] | BackendError = BOTH
+        self.found: set[MemberLock] | BackendError = BOTH
         self.closed = False
 
-    def held(self) -> set[int]:
+    def held(self) -> set[MemberLock]:
         if isinstance(self.found, BackendError):
             raise self.found
         return self.found
@@ -41,11 +41,11 @@ class StandbyTests(SynchronousTestCase):
     def on_waiting(self) -> None:
         self.waits += 1
 
-    def begin(self, found: set[int] | BackendError) -> Deferred[None]:
+    def begin(self, found: set[MemberLock] | BackendError) -> Deferred[None]:
         self.monitor.found = found
         return Deferred.fromCoroutine(self.standby.wait())
 
-    def check(self, found: set[int] | BackendError, count: int = 1) -> None:
+    def check(self, found: set[MemberLock] | BackendError, count: int = 1) -> None:
         """Let the standby find this so many times."""
         self.monitor.found = found
         self.clock.pump([CHECK_INTERVAL_S] * count)
@@ -69,11 +69,11 @@ class StandbyTests(SynchronousTestCase):
         """A process that has lost the lock of the log gets the time to lock it again. If it is suspended, it does
         not."""
         waiting = self.begin(BOTH)
-        self.check({ADVISORY_LOCK}, RECONNECT_CHECKS - 1)
+        self.check({MemberLock.STATE}, RECONNECT_CHECKS - 1)
         self.check(BOTH)
-        self.check({ADVISORY_LOCK}, RECONNECT_CHECKS - 1)
+        self.check({MemberLock.STATE}, RECONNECT_CHECKS - 1)
         self.assertNoResult(waiting)
-        self.check({ADVISORY_LOCK})
+        self.check({MemberLock.STATE})
         self.successResultOf(waiting)
 
     def test_database_is_away(self) -> None:

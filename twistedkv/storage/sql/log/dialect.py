@@ -14,7 +14,7 @@ from typing import Any, Final
 from sqlalchemy import ColumnElement, Connection, Engine, Table, extract, insert, select
 from sqlalchemy.exc import SQLAlchemyError
 
-from twistedkv.storage.sql.dialect import NO_LIMIT, Dialect, constant
+from twistedkv.storage.sql.dialect import Dialect, constant
 from twistedkv.storage.sql.log.rows import WALRow, replay
 from twistedkv.storage.sql.schema import has_own_table, raft_log
 from twistedkv.storage.wal.format import Recovered, WALContents

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from itertools import islice
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from sqlalchemy import BigInteger, Connection, Engine, Text, bindparam, select
 from sqlalchemy.exc import SQLAlchemyError
@@ -23,8 +23,8 @@ from twistedkv.storage.mvcc.chunks import REVISION
 from twistedkv.storage.mvcc.index import KeyIndex
 from twistedkv.storage.mvcc.loading import replay
 from twistedkv.storage.mvcc.store import META_COMPACTED, META_COMPACTION_DONE, META_REVISION, Store
-from twistedkv.storage.sql.log.dialect import LogDialect, MemberLock
 from twistedkv.storage.sql.dialect import disconnect
+from twistedkv.storage.sql.log.dialect import LogDialect, MemberLock
 from twistedkv.storage.sql.schema import VERSION, buckets, revisions, schema_version
 
 ROWS_PER_STEP: Final = 1_000
@@ -32,7 +32,7 @@ KEYS_PER_STEP: Final = 10_000
 STATEMENT_TIMEOUT_S: Final = 10
 
 _REVISION: Final = revisions.c.revision
-_ROWS: Final = select(revisions).where(_REVISION > bindparam("after", type_=BigInteger)).order_by(_REVISION)
+_ROWS: Final = select(revisions).where(bindparam("after", type_=BigInteger) < _REVISION).order_by(_REVISION)
 
 _log = Logger()
 

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Final
 
 from sqlalchemy import Connection, Engine
 from sqlalchemy.exc import SQLAlchemyError
 
 from twistedkv.storage.backend import BackendError
-from twistedkv.storage.sql.log.dialect import LogDialect, MemberLock
 from twistedkv.storage.sql.dialect import disconnect
+from twistedkv.storage.sql.log.dialect import LogDialect, MemberLock
 
 STATEMENT_TIMEOUT_S: Final = 5
 

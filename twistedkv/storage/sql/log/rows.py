@@ -4,10 +4,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Iterable, Iterator
-from typing import Any, Final, NamedTuple
-
-from sqlalchemy import Connection
-from sqlalchemy.exc import DBAPIError
+from typing import NamedTuple
 
 from twistedkv.storage.wal.format import RecordType, WALContents, WALDamagedError
 

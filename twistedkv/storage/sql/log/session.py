@@ -22,15 +22,14 @@ from typing import Any, Final
 from uuid import uuid4
 
 from sqlalchemy import Connection, CursorResult, Executable, delete, insert, select, update
-from sqlalchemy.exc import DBAPIError, SQLAlchemyError
-from twisted.logger import Logger
+from sqlalchemy.exc import SQLAlchemyError
 
 from twistedkv.errors import MustStopError
-from twistedkv.storage.backend import DatabaseInUseError, DatabaseUnavailableError
-from twistedkv.storage.sql.log.dialect import LogDialect, MemberLock
+from twistedkv.storage.backend import DatabaseInUseError
+from twistedkv.storage.sql.dialect import disconnect
+from twistedkv.storage.sql.log.dialect import LogDialect
 from twistedkv.storage.sql.log.rows import WALRow
 from twistedkv.storage.sql.schema import raft_log_owner
-from twistedkv.storage.sql.dialect import disconnect
 from twistedkv.storage.wal.base import WALUnavailableError
 
 OWNED_S: Final = 1.5

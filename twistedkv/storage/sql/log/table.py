@@ -17,13 +17,13 @@ from dataclasses import dataclass
 from time import perf_counter
 from typing import Final
 
-from sqlalchemy import Connection, literal_column, delete, func, insert, inspect, select, table
-from sqlalchemy.exc import DBAPIError, SQLAlchemyError
+from sqlalchemy import Connection, delete, func, insert, inspect, literal_column, select, table
+from sqlalchemy.exc import SQLAlchemyError
 
 from twistedkv.errors import MustStopError
 from twistedkv.raft.messages import Entry, HardState
 from twistedkv.storage.backend import BackendError, Bucket
-from twistedkv.storage.sql.log.dialect import LogDialect, MemberLock
+from twistedkv.storage.sql.log.dialect import LogDialect
 from twistedkv.storage.sql.log.rows import WALRow, replay
 from twistedkv.storage.sql.log.session import WALSession
 from twistedkv.storage.sql.schema import buckets, has_schema, raft_log, raft_log_owner
@@ -83,7 +83,9 @@ class WALDatabase(WALLocation):
             members = buckets[Bucket.MEMBERS].name
             if members not in tables:  # its name before version 3 of the schema
                 members = Bucket.MEMBERS.value
-            return connection.execute(select(literal_column("1")).select_from(table(members)).limit(1)).first() is not None
+            return (
+                connection.execute(select(literal_column("1")).select_from(table(members)).limit(1)).first() is not None
+            )
 
     @contextmanager
     def _connect(self) -> Iterator[Connection]:

@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from random import Random
+from typing import Any
 
 from tests.support.load.crash import FAST_ELECTION, Auditor, CrashWriter, ServerHistory
 from tests.support.load.standby import TakeoverTest
 from tests.support.servers.case import ServerCase
 from tests.support.servers.cluster import until
+from tests.support.servers.postgresql import Server
 from tests.support.servers.processes import HANG_S
 from tests.support.servers.standby import StandbyPair
 from twistedkv.pb import rpc_pb2 as pb
@@ -19,9 +22,11 @@ _ALL = {"key": b"\x00", "range_end": b"\x00"}
 class StandbyCase(ServerCase):
     """Starts a member with a standby."""
 
+    new_server: Callable[[], Any] = Server  # of the database
+
     def setUp(self) -> None:
         super().setUp()
-        self.pair = StandbyPair(self.directory, FAST_ELECTION)
+        self.pair = StandbyPair(self.directory, FAST_ELECTION, self.new_server)
         self.addCleanup(self.pair.stop)
         self.pair.start()
 
@@ -42,6 +47,19 @@ class TakeoverMixin:
 
     def check_durations(self, durations_s: list[float]) -> None:
         """For the long test, which runs when the machine has nothing else to do."""
+
+
+class RestartMixin:
+    """The database server crashes."""
+
+    def test_restart_of_the_database(self) -> None:
+        """When the database server restarts, both processes lose their sessions, and the same one continues."""
+        client = self.client(self.pair.active)
+        self.pair.database.stop()
+        self.pair.database.start()
+        until("writes continue", lambda: client.call(pb.PutRequest(key=b"a")).code == 0)
+        self.pair.standby.wait_until_waiting()
+        self.assertEqual(client.call(pb.PutRequest(key=b"a")).code, 0)
 
 
 class SuspendedProcessMixin:

@@ -1,0 +1,10 @@
+"""Several processes of a member that creates its own certificates have the same CA."""
+
+from __future__ import annotations
+
+from tests.mysql.logcase import OnServer
+from tests.support.servers.sharedauthority import SharedAuthorityMixin
+
+
+class SharedAuthorityTests(SharedAuthorityMixin, OnServer):
+    """The CA is in a table of this server."""

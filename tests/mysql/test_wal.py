@@ -1,0 +1,58 @@
+"""The Raft log in a table of MySQL or MariaDB."""
+
+from __future__ import annotations
+
+from tests.mysql.logcase import OnServer
+from tests.support.servers import waltable
+from tests.support.servers.waltable import persist
+from tests.support.walcase import entries
+from twistedkv.storage.backend import BackendError
+from twistedkv.storage.wal.base import WALUnavailableError
+from twistedkv.storage.wal.format import Recovered
+
+
+class WALTableContractTests(waltable.ContractMixin, OnServer):
+    """The contract."""
+
+
+class LocationTests(waltable.LocationMixin, OnServer):
+    """Creating and reading a log."""
+
+    def test_interrupted_creation(self) -> None:
+        """Tables without rows are no log, because CREATE TABLE commits; the next start completes them."""
+        self.create().close()
+        self.execute("DELETE FROM raft_log")
+        self.assertFalse(self.location.exists())
+        self.location.create(Recovered(b"again"))
+        self.assertEqual(self.open()[1].metadata, b"again")
+
+    def test_table_without_transactions(self) -> None:
+        """A log in another engine than InnoDB is refused."""
+        self.create().close()
+        self.execute("ALTER TABLE raft_log ENGINE = MyISAM")
+        self.assertIn("InnoDB", str(self.assertRaises(BackendError, self.open)))
+
+
+class SessionTests(waltable.SessionMixin, OnServer):
+    """Lost sessions."""
+
+    def test_settings_of_the_server_change(self) -> None:
+        """While the server could lose commits or is read-only, nothing is confirmed or written."""
+        wal = self.create()
+        for index, (name, bad, good) in enumerate((("innodb_flush_log_at_trx_commit", 2, 1), ("read_only", 1, 0)), 1):
+            wal.confirm_owner()
+            self.execute(f"SET GLOBAL {name} = {bad}")
+            try:
+                self.assertRaises(WALUnavailableError, wal.confirm_owner)
+                self.assertRaises(WALUnavailableError, wal.append, None, entries(index, 1))
+            finally:
+                self.execute(f"SET GLOBAL {name} = {good}")
+            persist(wal, None, entries(index, 1))
+
+
+class OwnerTests(waltable.OwnerMixin, OnServer):
+    """The time limits of an owner."""
+
+
+class ServerLossTests(waltable.ServerLossMixin, OnServer):
+    """A server that returns to an earlier state."""

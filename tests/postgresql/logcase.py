@@ -1,0 +1,42 @@
+"""PostgreSQL for the tests of the log that all servers share."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.support.servers.postgresql import Server, connect, new_schema
+from twistedkv.storage.postgresql.locks import LOCKS, WAL_LOCK, keys_of
+from twistedkv.storage.postgresql.log import PostgreSQLWithLog
+
+
+class Place:
+    """A new schema on the shared server."""
+
+    def __init__(self) -> None:
+        self.url = new_schema()
+        self.name = str(self.url.query["options"]).partition("=")[2]
+
+    def dialect(self) -> PostgreSQLWithLog:
+        return PostgreSQLWithLog(self.url)
+
+    def execute(self, statement: str) -> list[tuple[Any, ...]]:
+        with connect(self.url) as connection:
+            cursor = connection.execute(statement)
+            return cursor.fetchall() if cursor.description else []
+
+    def end_wal_session(self) -> None:
+        with connect(self.url) as connection:
+            end = f"SELECT pg_terminate_backend(pid, 5000) FROM ({LOCKS}) AS lock WHERE key = %s"
+            assert connection.execute(end, keys_of(WAL_LOCK, connection.execute)[:1]).fetchall() == [(True,)]
+
+
+class LogServer(Server):
+    def dialect(self) -> PostgreSQLWithLog:
+        return PostgreSQLWithLog(self.url)
+
+
+class OnServer(SynchronousTestCase):
+    new_place = Place
+    new_server = LogServer
