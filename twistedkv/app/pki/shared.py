@@ -26,7 +26,7 @@ from twistedkv.protocols.tls.certificates import common_name
 from twistedkv.protocols.tls.issued import CA_NAME, is_our_authority
 from twistedkv.storage.backend import BackendError
 from twistedkv.storage.sql.log.dialect import LogDialect
-from twistedkv.storage.sql.schema import allow_copies, authority, has_own_table, has_schema
+from twistedkv.storage.sql.schema import authority, has_own_table, has_schema
 
 STATEMENT_TIMEOUT_S: Final = 10
 
@@ -69,7 +69,7 @@ def shared_authority(database: LogDialect, directory: Path) -> Iterator[None]:
                 )
             yield
             if certificate.exists() and (used := (certificate.read_bytes(), key.read_bytes())) != stored:
-                allow_copies(connection)  # or a publication would prevent the deletion
+                database.prepare_tables(connection)  # or, in PostgreSQL, a publication would prevent the deletion
                 connection.execute(delete(authority))
                 connection.execute(insert(authority).values(used))
     except (ImportError, SQLAlchemyError) as error:  # ImportError: the driver is not installed

@@ -71,7 +71,6 @@ class MySQL(Dialect):
     has_transactional_ddl = False
     max_key_bytes = 2000
     head_bytes = HEAD_BYTES
-    or_replace = "ON DUPLICATE KEY UPDATE value = VALUES(value)"
 
     def __init__(self, location: MySQLURL, lock_wait_s: float = LOCK_WAIT_S) -> None:
         super().__init__(URL.create("mysql+pymysql"))  # which also recognizes MariaDB
@@ -107,8 +106,8 @@ class MySQL(Dialect):
     def reading_engine(self) -> Engine:
         return self.engine_with(lambda _: None, connect_args={"writes": False})  # so this may be a replica
 
-    def _for_engine(self, writes: bool = True, client_flag: int = 0, **_: object) -> Session:
-        session = self.connect(writes, client_flag)
+    def _for_engine(self, writes: bool = True, client_flag: int = 0, password: str = "", **_: object) -> Session:
+        session = self.connect(writes, client_flag, password)
         with self._sessions_lock:
             if not self._interrupted.is_set():
                 self._sessions.add(session)
@@ -116,7 +115,7 @@ class MySQL(Dialect):
         session.close()
         raise DatabaseUnavailableError(f"{self.display_url}: connection refused, because this member is stopping")
 
-    def connect(self, writes: bool = True, client_flag: int = 0) -> Session:
+    def connect(self, writes: bool = True, client_flag: int = 0, password: str = "") -> Session:
         """Open a session without a lock. If no server is suitable, raises the most telling of the driver's errors.
 
         Raises:
@@ -124,11 +123,12 @@ class MySQL(Dialect):
         """
         from twistedkv.storage.mysql.driver import Error, Session  # needs the driver
 
+        location = self.location._replace(password=password or self.fresh_password() or self.location.password)
         errors = []
         for server in (servers := self._servers):
             if errors and self._interrupted.is_set():
                 break
-            session = Session(self.location, *server, client_flag)
+            session = Session(location, *server, client_flag)
             try:
                 session.start()
                 self._configure(session, writes)
@@ -237,6 +237,9 @@ class MySQL(Dialect):
         table.dialect_kwargs.update(mysql_engine="InnoDB", mysql_row_format="DYNAMIC", mysql_charset="utf8mb4")
         if not table.primary_key.columns:  # Galera and many cloud services require one
             table.append_column(Column("id", Integer, primary_key=True))
+
+    def or_replace(self, columns: Sequence[str]) -> str:
+        return f"ON DUPLICATE KEY UPDATE {', '.join(f'`{name}` = VALUES(`{name}`)' for name in columns)}"
 
     def indexed(self, key: ColumnElement[bytes]) -> ColumnElement[bytes]:
         hashed = func.concat(func.left(key, constant(HEAD_BYTES)), func.unhex(func.sha2(key, constant(256))))

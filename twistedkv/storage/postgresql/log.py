@@ -135,8 +135,8 @@ class PostgreSQLWithLog(PostgreSQL, LogDialect):
         connection.exec_driver_sql("SET synchronous_commit = local")
 
     def create_tables(self, connection: Connection, tables: Sequence[Table]) -> None:
+        super().create_tables(connection, tables)
         for table in tables:
-            table.create(connection)
             connection.exec_driver_sql(_AFTER_CREATION[table])
 
     def wal_writer(self, connection: Connection) -> Callable[[WALRow], object]:
@@ -150,6 +150,10 @@ class PostgreSQLWithLog(PostgreSQL, LogDialect):
                 yield from map(WALRow._make, copy.rows())
         except connection.dialect.loaded_dbapi.Error as error:  # SQLAlchemy does not know this statement
             raise DBAPIError("COPY", None, error) from error
+
+    def existing(self, connection: Connection, wanted: Sequence[int]) -> Sequence[int]:
+        query = "SELECT revision FROM revisions WHERE revision = ANY(%s)"  # one parameter instead of thousands
+        return connection.exec_driver_sql(query, (list(wanted),)).scalars().all()
 
     def file_of(self, table: Table) -> ColumnElement[int]:
         return func.pg_relation_filenode(literal_column(f"'{table.name}'"))  # also changes with VACUUM FULL

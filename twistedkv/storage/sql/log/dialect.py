@@ -16,7 +16,7 @@ from sqlalchemy.exc import SQLAlchemyError
 
 from twistedkv.storage.sql.dialect import Dialect, constant
 from twistedkv.storage.sql.log.rows import WALRow, replay
-from twistedkv.storage.sql.schema import has_own_table, raft_log
+from twistedkv.storage.sql.schema import create_tables, has_own_table, raft_log, revisions
 from twistedkv.storage.wal.format import Recovered, WALContents
 
 ROWS_PER_PAGE: Final = 64  # each may have more than 1 MB
@@ -32,7 +32,6 @@ class MemberLock(Enum):
 class LogDialect(Dialect):
     """A type of database server that supports ``--log-in-storage`` and ``--standby``."""
 
-    has_transactional_ddl = True  # whether a rollback undoes CREATE TABLE
     max_append_bytes: int | None = None  # of entries in one row, unless there is only one
 
     @abstractmethod
@@ -95,9 +94,8 @@ class LogDialect(Dialect):
 
     def create_tables(self, connection: Connection, tables: Sequence[Table]) -> None:
         """Create those of the tables that do not exist. A transaction is open before and after this call."""
-        for table in tables:
-            table.create(connection, checkfirst=True)
-        if not self.has_transactional_ddl:
+        create_tables(connection, tables)
+        if not self.has_transactional_ddl:  # that has ended the transaction
             connection.exec_driver_sql("BEGIN")
 
     def has_wal(self, connection: Connection) -> bool:
@@ -130,6 +128,10 @@ class LogDialect(Dialect):
         for _ in replay(self.wal_rows(connection), name, contents):
             pass
         return contents.recovered
+
+    def existing(self, connection: Connection, wanted: Sequence[int]) -> Sequence[int]:
+        """Those of some thousand packed revisions that have a row."""
+        return connection.execute(select(revisions.c.revision).where(revisions.c.revision.in_(wanted))).scalars().all()
 
     def unix_time(self, moment: ColumnElement[Any]) -> ColumnElement[Any]:
         """The seconds from 1970 until a :class:`~twistedkv.storage.sql.schema.Moment`."""

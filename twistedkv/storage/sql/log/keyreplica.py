@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import Final, NamedTuple
 
-from sqlalchemy import BigInteger, Connection, Engine, Text, bindparam, select
+from sqlalchemy import BigInteger, Connection, Engine, bindparam, select
 from sqlalchemy.exc import SQLAlchemyError
 from twisted.logger import Logger
 
@@ -168,10 +168,9 @@ class KeyReplica:
         If such a key has a newer row, the next update reads that row.
         """
         gone: list[bytes] = []
-        query = select(_REVISION).where(self._database.among(_REVISION, bindparam("wanted", type_=Text)))
         newest = (each for chunk in self._index.chunks for each in zip(chunk.keys, chunk.column(REVISION), strict=True))
         while keys := {revision: key for key, revision in islice(newest, KEYS_PER_STEP)}:
-            existing = connection.execute(query, {"wanted": ",".join(map(str, keys))}).scalars().all()
+            existing = self._database.existing(connection, [*keys])
             gone += [keys[revision] for revision in keys.keys() - existing]
             yield False
         for key in gone:
