@@ -119,10 +119,8 @@ class OwnServerTests(SynchronousTestCase):
     def test_tls_socket_and_read_only(self) -> None:
         """The server's CA and name are verified as the URL says, a socket works, and a replica is refused."""
         ours, other = (Path(self.mktemp()).absolute() for _ in range(2))
-        for directory in (ours, other):
-            directory.mkdir()
         ca, wrong = authority(ours), authority(other).certificate
-        pair = signed_pair(ca, ours, "127.0.0.1")
+        pair = signed_pair(ca, ours / "server", "127.0.0.1")
         server = Server([*UNSAFE, f"--ssl-cert={pair.certificate}", f"--ssl-key={pair.key}"])
         self.addCleanup(server.remove)
         url = new_database(server.url)

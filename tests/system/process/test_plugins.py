@@ -1,4 +1,4 @@
-"""The storage plugin in ``docs/plugins.md`` works. ``make test-install`` also installs it as the page says."""
+"""The storage plugins in ``docs/plugins.md`` work. ``make test-install`` also installs the first as the page says."""
 
 from __future__ import annotations
 
@@ -16,10 +16,10 @@ from tests.support.servers.processes import HANG_S, TwistedkvProcess
 class PluginTests(ServerCase):
     """Installs the plugin into a directory beside the packages of this environment, which need not be copied."""
 
-    def setUp(self) -> None:
-        super().setUp()
+    def install(self, section: str) -> None:
+        """Install the package in this section of the page."""
         self.project, self.packages = self.directory / "project", self.directory / "packages"
-        write_files(self.project)
+        write_files(self.project, section)
         offline = ("--no-deps", "--no-index", "--no-build-isolation")
         self.run_python("-m", "pip", "install", "--quiet", *offline, f"--target={self.packages}", ".")
 
@@ -40,8 +40,20 @@ class PluginTests(ServerCase):
         return done.stdout
 
     def test_plugin(self) -> None:
+        """The plugin for LMDB works."""
+        self.install("An example: LMDB")
+        self.assert_works(TEST_MODULE, f"lmdb://{self.directory}/lmdb")
+        self.assertTrue((self.directory / "lmdb" / "data.mdb").exists())
+
+    def test_sql_plugin(self) -> None:
+        """A dialect with nothing but the portable defaults works."""
+        self.install("An SQL database")
+        self.assert_works("test_twistedkv_tinysql", f"tinysql:///{self.directory}/tiny.db")
+        self.assertTrue((self.directory / "tiny.db").exists())
+
+    def assert_works(self, test_module: str, url: str) -> None:
         """The plugin passes the contract's tests. A member on it keeps every acknowledged write when it is killed."""
-        self.assertIn("PASSED", self.run_python("-m", "twisted.trial", TEST_MODULE))
+        self.assertIn("PASSED", self.run_python("-m", "twisted.trial", test_module))
         packages = str(self.packages)
 
         class PluginMember(TwistedkvProcess):
@@ -49,8 +61,7 @@ class PluginTests(ServerCase):
                 environment = super()._environment()
                 return {**environment, "PYTHONPATH": os.pathsep.join([packages, environment["PYTHONPATH"]])}
 
-        options = (*FAST_ELECTION, f"--storage=lmdb://{self.directory}/lmdb")
+        options = (*FAST_ELECTION, f"--storage={url}")
         crash_test = CrashTest(*self.start(PluginMember, options=options), Random(1))
         crash_test.round(0)
         self.assertGreaterEqual(crash_test.auditor.acknowledged, 20)
-        self.assertTrue((self.directory / "lmdb" / "data.mdb").exists())
