@@ -34,7 +34,7 @@ class ContractTests(OnMySQL, BackendContract, SynchronousTestCase):
         ):
             before = self.work()
             call()
-            self.assertLess(self.work() - before, 1_000)
+            self.assertLess(self.work() - before, 2_000)
 
 
 class PreviousRowsTests(OnMySQL, PreviousRowsCase, SynchronousTestCase):

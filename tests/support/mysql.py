@@ -59,8 +59,11 @@ class Server:
         """Start it and wait until it accepts connections."""
         places = (f"--datadir={self.data}", f"--socket={self.socket}", f"--tmpdir={self.directory}")
         command = [_program(), *_SMALL, *places, "--bind-address=127.0.0.1", f"--port={self.port}", *self.settings]
+        user = "mysql" if os.geteuid() == 0 and "--wsrep-on=ON" in command else None  # rsync would drop root's rights
+        if user:
+            subprocess.run(["chown", "-R", user, self.directory], check=True)
         with open(self.directory / "log", "ab") as log:
-            self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+            self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, user=user, cwd="/")
         deadline = time.monotonic() + WAIT_S
         while True:
             try:
@@ -92,7 +95,7 @@ def galera(count: int = 3) -> Iterator[list[Server]]:
 
     def settings(node: int) -> list[str]:
         group, increments, snapshots = (f"127.0.0.1:{port}" for port in ports[node::count])
-        options = f"gmcast.listen_addr=tcp://{group};ist.recv_addr={increments};ist.recv_bind=127.0.0.1;gcache.size=64M"
+        options = f"gmcast.listen_addr=tcp://{group};ist.recv_addr={increments};ist.recv_bind={increments};gcache.size=64M"
         return [
             *(*UNSAFE, "--binlog-format=ROW", "--wsrep-on=ON", f"--wsrep-provider={provider}"),
             *(f"--wsrep-node-address={group}", f"--wsrep-cluster-address=gcomm://{peers}"),
@@ -102,7 +105,7 @@ def galera(count: int = 3) -> Iterator[list[Server]]:
     with ExitStack() as stack:
         nodes = [first := Server([*settings(0), "--wsrep-new-cluster"])]
         stack.callback(first.remove)
-        first.process.terminate()  # nodes that begin with a copy of its data need no transfer by rsync
+        first.process.terminate()  # nodes that begin with a copy of its data join quickly
         first.process.wait(WAIT_S)
         seed = Path(shutil.copytree(first.data, first.directory / "seed"))
         first.start()
