@@ -84,6 +84,14 @@ class DialectTests(OnMySQL, SynchronousTestCase):
         backend.write(Batch([put(1, b"a")]))
         self.assertEqual(self.select("SELECT COUNT(*) FROM revisions"), [(1,)])
 
+    def test_session_that_cannot_write(self) -> None:
+        """A session that has become read-only, as in a switchover, is replaced."""
+        backend: Any = self.open_backend()
+        backend._connection.exec_driver_sql("SET SESSION TRANSACTION READ ONLY")
+        self.assertRaises(DatabaseUnavailableError, backend.write, Batch([put(1, b"a")]))
+        backend.write(Batch([put(1, b"a")]))
+        self.assertEqual(backend.scan(0, EVERYTHING, 9), [put(1, b"a")])
+
     def test_reader(self) -> None:
         """A reader sees one moment, and finds the index sound, also with a long key."""
         backend, rows = self.open_backend(), [put(1, b"k" * 3_000), put(2, b"a")]

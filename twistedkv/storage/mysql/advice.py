@@ -13,6 +13,8 @@ OUTAGES = frozenset(
     {1040, 1044, 1045, 1047, 1053, 1129, 1158, 1159, 1160, 1161, 1180, 1203, 1205, 1213, 1226, 1290, 1317, 1792, 1836}
     | {1927, 2002, 2003, 2006, 2013, 2014, 2026, 2055, 3100, 3101, 4031}
 )
+# After these the session is replaced, because another server may be the right one, or the setting may have been raised.
+RECONNECTS = frozenset({1047, 1053, 1153, 1290, 1792, 1836, 1927, 4031})
 _ADVICE = {
     (1021, 1114): "make room on the disk of the database server",
     (1030, 1034, 1712, 1877): "its disk may be full or faulty; restore a backup, or replace this member of the cluster",

@@ -1,0 +1,33 @@
+"""A real member, and the commands for its database."""
+
+from __future__ import annotations
+
+from random import Random
+
+from tests.support.load.crash import FAST_ELECTION, CrashTest
+from tests.support.mysql import new_database
+from tests.support.servers.case import ServerCase
+from tests.support.servers.processes import TwistedkvProcess
+from tests.support.storagecommands import StorageCase
+
+
+class MemberTests(ServerCase):
+    """The member has its WAL in its directory."""
+
+    def test_killed(self) -> None:
+        """A member keeps every acknowledged write when it is killed."""
+        options = (*FAST_ELECTION, f"--storage={new_database()}")
+        crash_test = CrashTest(*self.start(TwistedkvProcess, options=options), Random(1))
+        crash_test.round(0)
+        self.assertGreaterEqual(crash_test.auditor.acknowledged, 20)
+
+
+class CommandTests(StorageCase):
+    """``tkv storage``."""
+
+    def test_there_and_back(self) -> None:
+        """A copy of a copy has the same hash as the original, and no faults."""
+        url = new_database()
+        there, back = self.succeed("copy", self.source, url), self.succeed("copy", url, self.url("back.db"))
+        self.assertEqual(there.splitlines()[0], back.splitlines()[0])
+        self.assertIn("has no faults: 5 keys at revision 8", self.succeed("check", url))
