@@ -4,11 +4,14 @@ from __future__ import annotations
 
 from random import Random
 
+from tests.support.clirunner import CliRunner
+from tests.support.etcdfiles import buckets, saved
 from tests.support.load.crash import FAST_ELECTION, CrashTest
 from tests.support.mysql import new_database
 from tests.support.servers.case import ServerCase
 from tests.support.servers.processes import TwistedkvProcess
 from tests.support.storagecommands import StorageCase
+from twistedkv.cli.main import main
 
 
 class MemberTests(ServerCase):
@@ -23,7 +26,7 @@ class MemberTests(ServerCase):
 
 
 class CommandTests(StorageCase):
-    """``tkv storage``."""
+    """``tkv storage`` and ``tkv snapshot restore``."""
 
     def test_there_and_back(self) -> None:
         """A copy of a copy has the same hash as the original, and no faults."""
@@ -31,3 +34,12 @@ class CommandTests(StorageCase):
         there, back = self.succeed("copy", self.source, url), self.succeed("copy", url, self.url("back.db"))
         self.assertEqual(there.splitlines()[0], back.splitlines()[0])
         self.assertIn("has no faults: 5 keys at revision 8", self.succeed("check", url))
+
+    def test_restore(self) -> None:
+        """A snapshot is restored into the database."""
+        url, file = new_database(), self.directory / "saved.db"
+        file.write_bytes(saved(buckets()))
+        command = ("snapshot", "restore", str(file), "--data-dir", str(self.directory / "data"), "--storage", url)
+        result = CliRunner().invoke(main, command)
+        self.assertEqual(result.exit_code, 0, result.output)
+        self.assertIn("has no faults", self.succeed("check", url))
