@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
+from dataclasses import replace
 from hashlib import sha256
 from threading import Lock
 from time import monotonic
@@ -125,7 +126,7 @@ class MySQL(Dialect):
         """
         from twistedkv.storage.mysql.driver import Error, Session  # needs the driver
 
-        location = self.location._replace(password=password or self.fresh_password() or self.location.password)
+        location = replace(self.location, password=password or self.fresh_password() or self.location.password)
         errors = []
         for server in (servers := self._servers):
             if errors and self._interrupted.is_set():
