@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+from twisted.logger import capturedLogs, formatEvent
+
 from tests.mysql.logcase import OnServer
+from tests.support.mysql import MYSQLD
 from tests.support.servers import waltable
 from tests.support.servers.waltable import persist
 from tests.support.walcase import entries
@@ -48,6 +51,17 @@ class SessionTests(waltable.SessionMixin, OnServer):
             finally:
                 self.execute(f"SET GLOBAL {name} = {good}")
             persist(wal, None, entries(index, 1))
+
+    def test_semi_synchronous_replication(self) -> None:
+        """Its fallback to asynchronous replication is warned of."""
+        name = "rpl_semi_sync_source_enabled" if MYSQLD else "rpl_semi_sync_master_enabled"
+        if MYSQLD:
+            self.execute("INSTALL PLUGIN rpl_semi_sync_source SONAME 'semisync_source.so'")
+        self.execute(f"SET GLOBAL {name} = ON")
+        self.addCleanup(self.execute, f"SET GLOBAL {name} = OFF")
+        with capturedLogs() as events:
+            self.create()
+        self.assertIn(name.replace("enabled", "timeout"), " ".join(map(formatEvent, events)))
 
 
 class OwnerTests(waltable.OwnerMixin, OnServer):

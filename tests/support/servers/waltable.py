@@ -176,7 +176,8 @@ class SessionMixin(WALTableCase):
         wal = self.create()
         wal.append(None, entries(1, 2))
         self.execute(
-            "INSERT INTO raft_log (number, kind, last_index, payload) SELECT number + 1, kind, 2, payload FROM raft_log WHERE number = 2"
+            "INSERT INTO raft_log (number, kind, last_index, payload) "
+            "SELECT number + 1, kind, 2, payload FROM raft_log WHERE number = 2"
         )
         self.end_session()
         persist(wal, None, entries(3, 1, term=2))

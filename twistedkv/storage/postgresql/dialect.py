@@ -222,7 +222,7 @@ class PostgreSQL(SeekingDialect):
             if imitation := session.imitation():
                 session.close()
                 raise BackendError(
-                    f"{self.display_url}: this server is {imitation}, which lacks PostgreSQL's {IMITATIONS[imitation]}; "
+                    f"{self.display_url}: this server is {imitation}, which lacks {IMITATIONS[imitation]}; "
                     "use PostgreSQL, MySQL or MariaDB"
                 )
             with self._sessions_lock:

@@ -53,7 +53,11 @@ class SettingsTests(SynchronousTestCase):
     def test_each_bad_setting_is_named(self) -> None:
         """A good server gets no remark, and each bad setting one refusal or warning."""
         good = {"version": "10.6.1-MariaDB", "max_allowed_packet": "16777216", "innodb_flush_log_at_trx_commit": "1"}
-        node = {"wsrep_provider": "libgalera_smm.so", "wsrep_on": "ON", "wsrep_provider_options": "pc.ignore_sb = false"}
+        node = {
+            "wsrep_provider": "libgalera_smm.so",
+            "wsrep_on": "ON",
+            "wsrep_provider_options": "pc.ignore_sb = false",
+        }
         self.assertEqual([*refusals(good), *risks(good), *refusals(good | node)], [])
         for check, changed, named in (
             (refusals, {"version": "10.5.9-MariaDB"}, "10.5.9"),

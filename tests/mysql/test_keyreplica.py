@@ -1,0 +1,10 @@
+"""The copy of the keys that a standby has, beside a member of the test that changes the database."""
+
+from __future__ import annotations
+
+from tests.mysql.logcase import OnServer
+from tests.support.servers.keyreplica import KeyReplicaMixin
+
+
+class KeyReplicaTests(KeyReplicaMixin, OnServer):
+    """On this server."""
