@@ -214,7 +214,7 @@ class ViewCases(WithBackend):
         self.backend.close()
         self.execute(
             "DROP VIEW store",
-            "CREATE VIEW store AS SELECT CAST(NULL AS bigint) AS revision",
+            "CREATE VIEW store AS SELECT revision FROM revisions",
             "UPDATE view_queries SET query = 'old' WHERE name = 'store'",
         )
         self.backend.open()

@@ -42,10 +42,10 @@ def update_views(connection: Connection, dialect: Dialect) -> None:
     A failure is only logged, because the member does not need them: a table or view of another program may have the
     same name, or the database may lack a function.
     """
-    if dialect.views is None:
+    if (sql := dialect.views) is None:
         return
     existing: dict[str, str] = dict(connection.execute(select(view_queries)).tuples().all())
-    for name, query in _queries(connection, dialect, dialect.views).items():
+    for name, query in _queries(connection, dialect, sql).items():
         if existing.get(name) == query:
             continue
         quoted = connection.dialect.identifier_preparer.quote_identifier(name)
