@@ -38,6 +38,7 @@ from sqlalchemy.types import TypeEngine
 
 from twistedkv.storage.backend import BackendError, DatabaseUnavailableError, RevisionRow, Size
 from twistedkv.storage.paging import Visit
+from twistedkv.storage.sql.passwords import run_password_command
 from twistedkv.storage.sql.views.expressions import Expressions
 from twistedkv.storage.wal.format import Recovered
 
@@ -69,6 +70,27 @@ class Dialect(ABC):
         self.url = url
         self.display_url = url.render_as_string(hide_password=True)  # for messages
         self._interrupted = Event()
+        self._password_command = ""
+
+    def use_password_command(self, command: str) -> None:
+        """Run this command for each new connection, and pass its output to the driver as ``password``."""
+        self._password_command = command
+
+    def fresh_password(self) -> str | None:
+        """The output of the password command; None without a command. Blocks.
+
+        Raises:
+            DatabaseUnavailableError: the command has failed.
+        """
+        try:
+            return run_password_command(self._password_command, self._interrupted) if self._password_command else None
+        except ValueError as error:
+            reason = f"the password command {error}; run it yourself to see why"
+            raise DatabaseUnavailableError(f"{self.display_url}: {reason}") from None
+
+    def _add_password(self, _dialect: object, _record: object, _arguments: object, options: dict[str, Any]) -> None:
+        if password := self.fresh_password():
+            options["password"] = password
 
     def engine(self) -> Engine:
         """Create the engine. Each new connection, also after a loss, is set up and locked before its first use."""
@@ -100,6 +122,7 @@ class Dialect(ABC):
             hide_parameters=True,  # keep users' data out of error messages
             execution_options={"display_url": self.display_url, "twistedkv": self},  # see schema.dialect_of()
         )
+        event.listen(engine, "do_connect", self._add_password)
         event.listen(engine, "connect", connected)
         return engine
 
