@@ -7,7 +7,7 @@ rows that only the primary has.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Generator, Sequence
 from typing import Any, Final
 
 from sqlalchemy import ColumnElement, Connection, Table, func, literal_column
@@ -142,7 +142,7 @@ class PostgreSQLWithLog(PostgreSQL, LogDialect):
     def wal_writer(self, connection: Connection) -> Callable[[WALRow], object]:
         return _PreparedInsert(connection).write
 
-    def wal_rows(self, connection: Connection) -> Iterator[WALRow]:
+    def wal_rows(self, connection: Connection) -> Generator[WALRow, None, None]:
         driver: Any = connection.connection.driver_connection
         try:
             with driver.cursor() as cursor, cursor.copy(_COPY) as copy:

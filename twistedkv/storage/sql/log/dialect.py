@@ -7,7 +7,7 @@ It needs locks that belong to a session, that only one session of all servers ca
 from __future__ import annotations
 
 from abc import abstractmethod
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Generator, Sequence
 from enum import Enum, auto
 from typing import Any, Final
 
@@ -113,7 +113,7 @@ class LogDialect(Dialect):
         """A function that commits one row in this session, or raises SQLAlchemyError. Each write waits for it."""
         return lambda row: connection.execute(insert(raft_log), row._asdict())
 
-    def wal_rows(self, connection: Connection) -> Iterator[WALRow]:
+    def wal_rows(self, connection: Connection) -> Generator[WALRow, None, None]:
         """All rows of the WAL, in order. They are not all in memory at once."""
         number, last = raft_log.c.number, 0
         page = select(*raft_log.c[WALRow._fields]).order_by(number).limit(ROWS_PER_PAGE)

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterable, Iterator
+from collections.abc import Generator, Iterator
+from contextlib import closing
 from typing import NamedTuple
 
 from twistedkv.storage.wal.format import RecordType, WALContents, WALDamagedError
@@ -18,20 +19,21 @@ class WALRow(NamedTuple):
     payload: bytes
 
 
-def replay(rows: Iterable[WALRow], name: str, contents: WALContents) -> Iterator[tuple[WALRow, int]]:
+def replay(rows: Generator[WALRow, None, None], name: str, contents: WALContents) -> Iterator[tuple[WALRow, int]]:
     """Add all rows to ``contents``, which is empty. Yields each row with the highest index in it, 0 for a prologue.
 
     Raises:
         WALDamagedError: rows are missing or damaged. The message begins with ``name``.
     """
     last = 0
-    for row in rows:
-        try:
-            highest = _take(row, last, contents)
-        except (ValueError, struct.error) as error:
-            raise WALDamagedError(name, row.number, str(error)) from None
-        last = row.number
-        yield row, highest
+    with closing(rows):  # after an error, an unfinished read would keep the connection busy
+        for row in rows:
+            try:
+                highest = _take(row, last, contents)
+            except (ValueError, struct.error) as error:
+                raise WALDamagedError(name, row.number, str(error)) from None
+            last = row.number
+            yield row, highest
     if contents.gap or not last:
         raise WALDamagedError(name, 0, contents.gap or "the log is empty")
 
