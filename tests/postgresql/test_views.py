@@ -31,6 +31,15 @@ class ViewTests(ViewCases, OnPostgreSQL, SynchronousTestCase):
         self.assertEqual(self.select(rights), before)
         self.assertIn("=r/", str(before))
 
+    def test_members_of_schema_4(self) -> None:
+        """The view can replace that of earlier releases, because its columns have the same types and collations."""
+        self.backend.close()
+        texts = ", ".join(f"NULL::text AS {name}" for name in ("name", "peer_urls", "client_urls"))
+        old = f"CREATE VIEW members AS SELECT convert_from('', 'UTF8') AS id, {texts}, true AS is_learner"
+        self.execute("DROP VIEW members", old, "UPDATE view_queries SET query = 'old'")
+        self.backend.open()
+        self.assertEqual(self.select("SELECT * FROM members"), [])
+
 
 class SharedDatabaseTests(OnPostgreSQL, SynchronousTestCase):
     """Databases that were not made for the member alone."""

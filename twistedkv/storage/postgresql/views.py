@@ -32,6 +32,9 @@ class PostgreSQLExpressions(Expressions):
             else_=literal_column(r"E'\\x'").concat(digits),
         )
 
+    def member_text(self, data: Value) -> Value:
+        return self.text(data).collate("default")  # as in earlier releases; a column of a view cannot change it
+
     def ascii(self, data: Value) -> Value:
         return func.convert_from(data, "UTF8")
 

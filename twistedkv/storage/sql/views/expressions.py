@@ -28,6 +28,10 @@ class Expressions:
         """``data`` as text. Ideally only if it is UTF-8 without zero bytes, and else ``\\x`` and hexadecimal digits."""
         return self.ascii(data)
 
+    def member_text(self, data: Value) -> Value:
+        """The same for the name or the URLs of a member."""
+        return self.text(data)
+
     def ascii(self, data: Value) -> Value:
         """``data`` as text; it must be ASCII."""
         return cast(data, Text)

@@ -150,7 +150,7 @@ def _directory(sql: Expressions) -> Select[Any]:
 
 def _members(sql: Expressions) -> Select[Any]:
     table = buckets[Bucket.MEMBERS]
-    texts = {name: sql.text(table.c[name]) for name in ("name", "peer_urls", "client_urls")}
+    texts = {name: sql.member_text(table.c[name]) for name in ("name", "peer_urls", "client_urls")}
     return _select(table, id=sql.ascii(table.c.key), **texts, is_learner=table.c.is_learner)
 
 
