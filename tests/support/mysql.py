@@ -59,11 +59,13 @@ class Server:
         """Start it and wait until it accepts connections."""
         places = (f"--datadir={self.data}", f"--socket={self.socket}", f"--tmpdir={self.directory}")
         command = [_program(), *_SMALL, *places, "--bind-address=127.0.0.1", f"--port={self.port}", *self.settings]
-        user = "mysql" if os.geteuid() == 0 and "--wsrep-on=ON" in command else None  # rsync would drop root's rights
+        user = "mysql" if os.geteuid() == 0 and "--wsrep-on=ON" in command else None  # for rsync
         if user:
             subprocess.run(["chown", "-R", user, self.directory], check=True)
         with open(self.directory / "log", "ab") as log:
-            self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, user=user, cwd="/")
+            self.process = subprocess.Popen(
+                command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, user=user, cwd="/"
+            )
         deadline = time.monotonic() + WAIT_S
         while True:
             try:
@@ -73,7 +75,7 @@ class Server:
                 if self.process.poll() is not None or time.monotonic() > deadline:
                     self.kill()
                     raise RuntimeError(f"no start: {(self.directory / 'log').read_text()[-2000:]}") from None
-                time.sleep(0.05)
+                time.sleep(0.05)  # noqa: TID251  another process has no condition to wait on
 
     def kill(self) -> None:
         """Let it crash."""
@@ -95,7 +97,9 @@ def galera(count: int = 3) -> Iterator[list[Server]]:
 
     def settings(node: int) -> list[str]:
         group, increments, snapshots = (f"127.0.0.1:{port}" for port in ports[node::count])
-        options = f"gmcast.listen_addr=tcp://{group};ist.recv_addr={increments};ist.recv_bind={increments};gcache.size=64M"
+        options = (
+            f"gmcast.listen_addr=tcp://{group};ist.recv_addr={increments};ist.recv_bind={increments};gcache.size=64M"
+        )
         return [
             *(*UNSAFE, "--binlog-format=ROW", "--wsrep-on=ON", f"--wsrep-provider={provider}"),
             *(f"--wsrep-node-address={group}", f"--wsrep-cluster-address=gcomm://{peers}"),

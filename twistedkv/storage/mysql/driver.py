@@ -18,8 +18,10 @@ CONNECT_S = 3  # for each server in the URL
 _KEEPALIVE = {socket.TCP_KEEPIDLE: 4, socket.TCP_KEEPINTVL: 2, socket.TCP_KEEPCNT: 3, socket.TCP_USER_TIMEOUT: 10_000}
 
 
-class Session(Connection):  # type: ignore[misc]
+class Session(Connection):
     """A connection in autocommit mode to one of the servers in ``url``. It begins with :meth:`start`."""
+
+    _sock: Any
 
     def __init__(self, url: MySQLURL, host: str, port: int, client_flag: int = 0) -> None:
         self.settings: dict[str, str] = {}  # some of the server's variables; the dialect reads them
