@@ -64,8 +64,8 @@ class RefusedStartTests(_Case):
 
     def test_unknown_storage(self) -> None:
         """For an unknown type of storage, the message lists the available ones, without a traceback."""
-        result = self.twistd("-n", "twistedkv", f"--data-dir={self.data}", "--storage=mysql://x")
-        self.assert_refused(result, "unknown storage mysql:.*sqlite:///")
+        result = self.twistd("-n", "twistedkv", f"--data-dir={self.data}", "--storage=bolt://x")
+        self.assert_refused(result, "unknown storage bolt:.*sqlite:///")
         self.assertNotIn("Traceback", result.stdout)
 
     def test_directory_that_cannot_be_made(self) -> None:

@@ -14,7 +14,6 @@ from weakref import WeakSet
 
 from sqlalchemy import URL, Column, ColumnElement, Connection, Engine, Integer, LargeBinary, Table, Text, event, func
 from sqlalchemy.dialects.mysql import LONGBLOB, VARBINARY, VARCHAR
-from sqlalchemy.engine import ExceptionContext
 from sqlalchemy.exc import DBAPIError, InterfaceError, SQLAlchemyError
 from sqlalchemy.types import TypeEngine
 from twisted.logger import Logger
@@ -55,11 +54,6 @@ _GALERA = ", wsrep_sync_wait = 7, wsrep_dirty_reads = OFF"  # otherwise a node a
 _TABLES = "FROM information_schema.tables WHERE table_schema = DATABASE() AND table_type = 'BASE TABLE'"
 
 _log = Logger()
-
-
-def _on_error(context: ExceptionContext) -> None:
-    if advice.number_of(context.original_exception) in advice.RECONNECTS:
-        context.is_disconnect = True  # SQLAlchemy then closes the connection
 
 
 class MySQL(Dialect):
@@ -103,7 +97,10 @@ class MySQL(Dialect):
         self._had_lock = False
         engine = super().engine()
         event.listen(engine, "engine_disposed", lambda _: self._release())
-        event.listen(engine, "handle_error", _on_error)
+        # Not with the event handle_error, which SQLAlchemy turns off for a connection that has inspected a table.
+        dialect: Any = engine.dialect
+        is_lost = dialect.is_disconnect
+        dialect.is_disconnect = lambda error, *at: advice.number_of(error) in advice.RECONNECTS or is_lost(error, *at)
         return engine
 
     def engine_with(

@@ -146,7 +146,8 @@ class OpenBackendTests(SynchronousTestCase):
         """The error for an unknown scheme lists the supported ones."""
         self.assertEqual(
             self.complaint("bolt:///var/lib/kv"),
-            "unknown storage bolt:…; supported are memory:, mysql://user@host/database, postgresql://user@host/database, sqlite:///path/to/file.db",
+            "unknown storage bolt:…; supported are memory:, mysql://user@host/database, "
+            "postgresql://user@host/database, sqlite:///path/to/file.db",
         )
 
     def test_schemes_of_other_programs(self) -> None:
