@@ -12,13 +12,13 @@ from twistedkv.storage.wal.base import DurableWAL
 class CapabilitiesTests(SynchronousTestCase):
     def test_defaults(self) -> None:
         """A plugin that declares nothing is local, cannot store the WAL, and ignores an interrupt."""
-        is_remote, wal_location, _, interrupt = Capabilities.of(MemoryBackend())
+        is_remote, wal_location, _, interrupt, _ = Capabilities.of(MemoryBackend())
         self.assertEqual((is_remote, wal_location, interrupt()), (False, None, None))
 
     def test_declared(self) -> None:
         """PostgreSQL has all capabilities."""
         backend = postgresql.make("postgresql:///kv")
-        self.assertEqual(Capabilities.of(backend), (True, backend.wal_location, True, backend.interrupt))
+        self.assertEqual(Capabilities.of(backend)[:4], (True, backend.wal_location, True, backend.interrupt))
 
     def test_former_name(self) -> None:
         """Plugins for release 0.1.1 declare ``log_location``, with classes from ``storage.durablelog``."""
