@@ -138,6 +138,11 @@ class SQLBackend:
         finally:
             engine.dispose()
 
+    @property
+    def dialect(self) -> Dialect:
+        """The type and location of the database, for reading the tables of other programs."""
+        return self._dialect
+
     def close(self) -> None:
         """Disconnect and release the lock. May be called twice."""
         self._disconnect()
