@@ -231,7 +231,7 @@ class EtcdFile:
                 raise SnapshotDamagedError(f"revision {compacted} would be too high; the highest is {MAX_MAIN}")
             last = pack(compacted)
             batch.rows.append(_without_key(last))
-        for name, text in {**self._our_marks(cluster, main_of(last), compacted), **marks}.items():
+        for name, text in {**meta_records(cluster, main_of(last), compacted, self.compaction_done), **marks}.items():
             batch.records[Bucket.META, name] = text
         yield batch
 
@@ -291,23 +291,6 @@ class EtcdFile:
             raise SnapshotDamagedError(f"bucket {_META}: {name} is not a revision")
         return main
 
-    def _our_marks(self, cluster: ClusterPart, last: int, compacted: int) -> dict[bytes, bytes]:
-        """The records of ``Bucket.META``; ``last`` is the main revision of the last row."""
-        index, term, _ = cluster.meta
-        marks = {
-            META_DIRECTORY_INDEX: cluster.directory.index,
-            # etcd mvcc/kvstore.go, restore: all rows of the last revisions may have been compacted
-            META_REVISION: max(last, compacted, 1),
-            META_APPLIED_INDEX: index,
-            META_APPLIED_TERM: term,
-            META_INSTALLED: index,
-        }
-        if compacted >= 0:
-            marks[META_COMPACTED] = compacted
-        if self.compaction_done >= 0:
-            marks[META_COMPACTION_DONE] = self.compaction_done
-        return {name: b"%d" % value for name, value in marks.items()}
-
     def _records(self, cluster: ClusterPart) -> Iterator[tuple[Bucket, bytes, bytes]]:
         """All records except those of ``Bucket.META``."""
         for name, bucket in RECORDS.items():
@@ -328,13 +311,36 @@ class EtcdFile:
                     case Bucket.CLUSTER if key == DOWNGRADE:
                         _parsed(name, key, Downgrade.from_json, value)
                 yield bucket, key, value
-        if cluster.cluster_version:
-            yield Bucket.CLUSTER, CLUSTER_VERSION, cluster.cluster_version.encode()
-        for member in cluster.membership.listed():
-            yield Bucket.MEMBERS, b"%x" % member.id, member.to_json()
-        for member_id in sorted(cluster.membership.removed):
-            yield Bucket.MEMBERS_REMOVED, b"%x" % member_id, b"removed"
-        yield from records_of(cluster.directory)
+        yield from cluster_records(cluster)
+
+
+def cluster_records(cluster: ClusterPart) -> Iterator[tuple[Bucket, bytes, bytes]]:
+    """The records of the cluster version, the members and the v2 store."""
+    if cluster.cluster_version:
+        yield Bucket.CLUSTER, CLUSTER_VERSION, cluster.cluster_version.encode()
+    for member in cluster.membership.listed():
+        yield Bucket.MEMBERS, b"%x" % member.id, member.to_json()
+    for member_id in sorted(cluster.membership.removed):
+        yield Bucket.MEMBERS_REMOVED, b"%x" % member_id, b"removed"
+    yield from records_of(cluster.directory)
+
+
+def meta_records(cluster: ClusterPart, last: int, compacted: int, compaction_done: int = -1) -> dict[bytes, bytes]:
+    """The records of ``Bucket.META``; ``last`` is the main revision of the last row."""
+    index, term, _ = cluster.meta
+    marks = {
+        META_DIRECTORY_INDEX: cluster.directory.index,
+        # etcd mvcc/kvstore.go, restore: all rows of the last revisions may have been compacted
+        META_REVISION: max(last, compacted, 1),
+        META_APPLIED_INDEX: index,
+        META_APPLIED_TERM: term,
+        META_INSTALLED: index,
+    }
+    if compacted >= 0:
+        marks[META_COMPACTED] = compacted
+    if compaction_done >= 0:
+        marks[META_COMPACTION_DONE] = compaction_done
+    return {name: b"%d" % value for name, value in marks.items()}
 
 
 def parse_rows(keys: list[bytes], values: list[bytes], before: int = 0) -> list[RevisionRow]:

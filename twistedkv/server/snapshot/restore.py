@@ -10,8 +10,8 @@ Source: etcd ``etcdutl/snapshot/v3_snapshot.go``, Restore.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from typing import Final
+from collections.abc import Iterator, Mapping
+from typing import Final, Protocol
 
 from twistedkv.pb.raft_pb2 import ConfChange
 from twistedkv.raft.messages import HardState, SnapshotMeta
@@ -22,17 +22,29 @@ from twistedkv.server.etcdfiles.saved import OnProgress
 from twistedkv.server.ids import new_history, owner_records
 from twistedkv.state.cluster.members import Membership
 from twistedkv.state.v2.clusternodes import create_nodes
+from twistedkv.state.v2.tree import V2Store
 from twistedkv.storage.backend import Backend, Batch
 from twistedkv.storage.wal.base import WALLocation
 
 META_ORIGIN: Final = b"origin"
 """In ``Bucket.META`` after a restore or an import: the applied index then, a space, and a hash of what was restored."""
 
-_ROW_BYTES: Final = 50  # approximate size of a row in the file without key and value, for the progress
+ROW_BYTES: Final = 50  # approximate size of a row in the file without key and value, for the progress
 _MAX_V2_INDEX: Final = 1 << 63  # it is stored in 64 bits, and has to grow
 
 
-def begin_anew(founding: Founding, file: EtcdFile, bump_revision: int) -> tuple[Founding, ClusterPart]:
+class Source(Protocol):
+    """The data that a member is created from. :class:`EtcdFile` describes the methods."""
+
+    @property
+    def size_bytes(self) -> int: ...
+
+    def v2_store(self) -> V2Store: ...
+
+    def batches(self, cluster: ClusterPart, marks: Mapping[bytes, bytes], bump_revision: int) -> Iterator[Batch]: ...
+
+
+def begin_anew(founding: Founding, file: Source, bump_revision: int) -> tuple[Founding, ClusterPart]:
     """Move the effect of a new cluster's first entries, which add its members, from the log to the database.
 
     Args:
@@ -65,7 +77,7 @@ def try_restore(file: EtcdFile, progress: OnProgress) -> None:
 
 
 def write_member(
-    file: EtcdFile,
+    file: Source,
     cluster: ClusterPart,
     founding: Founding,
     backend: Backend,
@@ -103,5 +115,5 @@ def _observed(batches: Iterator[Batch], total: int, progress: OnProgress) -> Ite
     done = 0
     for batch in batches:
         yield batch
-        done += sum(len(row.key) + len(row.value) + _ROW_BYTES for row in batch.rows)
+        done += sum(len(row.key) + len(row.value) + ROW_BYTES for row in batch.rows)
         progress(done, total)
