@@ -48,16 +48,16 @@ def build() -> Path:
 
 
 class KineProcess(ServerProcess):
-    """kine in front of a PostgreSQL database.
+    """kine in front of a database.
 
     Args:
         program: see :func:`build`.
-        database: empty, or kine's own.
+        database: empty, or kine's own; a string is passed to kine as it is.
     """
 
     label = "kine"
 
-    def __init__(self, directory: Path, tls: TLSFiles | None, program: Path, database: URL) -> None:
+    def __init__(self, directory: Path, tls: TLSFiles | None, program: Path, database: URL | str) -> None:
         super().__init__(directory, tls)
         self._program = program
         self._database = database
@@ -70,7 +70,9 @@ class KineProcess(ServerProcess):
         return True
 
     def _command(self) -> list[str]:
-        endpoint = self._database.set(drivername="postgres").render_as_string(hide_password=False)
+        endpoint = self._database
+        if isinstance(endpoint, URL):
+            endpoint = endpoint.set(drivername="postgres").render_as_string(hide_password=False)
         command = [str(self._program), "--listen-address", self.address, "--endpoint", endpoint]
         command += ["--metrics-bind-address", "0"]
         if self.tls is not None:

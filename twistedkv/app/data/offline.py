@@ -16,17 +16,18 @@ from pathlib import Path
 from typing import Final
 
 from twistedkv.app.data.directory import DATABASE_NAME, LOCK_NAME, DataDirectory, DataDirectoryError, is_ours
+from twistedkv.app.data.kine import open_kine, storage_url
 from twistedkv.app.data.urls import former_storage, open_backend, record_storage, storage_place, without_password
 from twistedkv.app.data.wal import choose_location, find_wal, location_in
 from twistedkv.config.options import Config
 from twistedkv.privatefiles import make_directory, sync_directory
 from twistedkv.server.bootstrap.founding import Founding, check_advertised, check_named, new_cluster
-from twistedkv.server.etcdfiles.database import ClusterPart, EtcdFile, SnapshotDamagedError
+from twistedkv.server.etcdfiles.database import ClusterPart, SnapshotDamagedError
 from twistedkv.server.etcdfiles.datadir import read_member
 from twistedkv.server.etcdfiles.saved import OnProgress, verify_checksum
 from twistedkv.server.ids import META_MEMBER
 from twistedkv.server.snapshot.load import open_etcd_file
-from twistedkv.server.snapshot.restore import META_ORIGIN, begin_anew, write_member
+from twistedkv.server.snapshot.restore import META_ORIGIN, Source, begin_anew, write_member
 from twistedkv.state.apply import META_APPLIED_INDEX
 from twistedkv.storage.backend import Backend, BackendError, Bucket, DatabaseInUseError, TimedBackend
 from twistedkv.storage.copying import OnRow, copy_database, hash_database, is_empty
@@ -59,16 +60,14 @@ def restore_member(
         DataDirectoryError, BackendError: there is data already, or it cannot be written.
         OSError, WALError: the snapshot cannot be read, or the WAL not written.
     """
-    check_named(config.initial_cluster, config.name)
-    check_advertised(config.initial_cluster, config.name, config.initial_advertise_peer_urls)
-    founding = new_cluster(config.initial_cluster, config.name, config.initial_cluster_token)
-    wal_path = wal_dir / "wal" if wal_dir else config.data_dir / "wal"
-    _check_empty(config, wal_path)
+    founding, wal_path = _plan_cluster(config, wal_dir)
     if check_hash:
         verify_checksum(snapshot, progress)
     with open_etcd_file(snapshot) as file:
         founding, cluster = begin_anew(founding, file, bump_revision)
-        _create_member(config, wal_path, snapshot, file, cluster, founding, bump_revision, progress, link=True)
+        _create_member(
+            config, wal_path, _hash_of(snapshot), file, cluster, founding, bump_revision, progress, link=True
+        )
 
 
 def import_member(config: Config, source: Path, wal_dir: Path | None, progress: OnProgress) -> None:
@@ -98,7 +97,30 @@ def import_member(config: Config, source: Path, wal_dir: Path | None, progress: 
         path = Path(database.name)
         with open_etcd_file(path) as file:
             founding, cluster = read_member(member / "snap", wal_dir or member / "wal", file)
-            _create_member(config, config.wal_directory, path, file, cluster, founding, 0, progress)
+            _create_member(config, config.wal_directory, _hash_of(path), file, cluster, founding, 0, progress)
+
+
+def import_kine(config: Config, endpoint: str, wal_dir: Path | None, progress: OnProgress) -> int:
+    """Create the data of a new cluster's member from the table of a stopped kine, and return its revision.
+
+    After an error nothing is left. The table never changes. The other arguments are those of :func:`restore_member`.
+
+    Args:
+        endpoint: the path of an SQLite database, or a URL as kine takes it.
+
+    Raises:
+        BackendError: the table cannot be read, or kine is running.
+        DataDirectoryError, BackendError, OSError, WALError: there is data already, or it cannot be written.
+    """
+    url = storage_url(endpoint)
+    if url.startswith("sqlite:") and storage_place(url) == storage_place(config.storage):
+        raise BackendError(f"{url} is the file of kine; choose another --storage")
+    founding, wal_path = _plan_cluster(config, wal_dir)
+    with open_kine(url) as table:
+        founding, cluster = begin_anew(founding, table, 0)
+        digest = hashlib.sha256(table.identity)
+        _create_member(config, wal_path, digest, table, cluster, founding, 0, progress, link=True)
+    return table.revision
 
 
 def defragment(config: Config) -> None:
@@ -236,11 +258,27 @@ def _unless_running(name: str) -> Iterator[None]:
         raise BackendError(f"{name}: a member is running on this database; stop it first") from error
 
 
+def _plan_cluster(config: Config, wal_dir: Path | None) -> tuple[Founding, Path]:
+    """Check that a member of a new cluster can be created. Returns its identity, and the directory of its WAL."""
+    check_named(config.initial_cluster, config.name)
+    check_advertised(config.initial_cluster, config.name, config.initial_advertise_peer_urls)
+    founding = new_cluster(config.initial_cluster, config.name, config.initial_cluster_token)
+    wal_path = wal_dir / "wal" if wal_dir else config.data_dir / "wal"
+    _check_empty(config, wal_path)
+    return founding, wal_path
+
+
+def _hash_of(path: Path) -> hashlib._Hash:
+    with path.open("rb") as content:
+        content.seek(0)  # on some systems, a path in /dev/fd shares its position
+        return hashlib.file_digest(content, "sha256")
+
+
 def _create_member(
     config: Config,
     wal_path: Path,
-    source: Path,
-    file: EtcdFile,
+    digest: hashlib._Hash,
+    file: Source,
     cluster: ClusterPart,
     founding: Founding,
     bump_revision: int,
@@ -252,16 +290,13 @@ def _create_member(
 
     Args:
         wal_path: the directory of the WAL, unless the WAL belongs in the database.
-        source: the path of ``file``.
+        digest: identifies the content of ``file``.
         link: whether a link in the data directory leads to a WAL that is elsewhere.
     """
     usual = config.data_dir / "wal"
     for each in (wal_path, usual):
         if WAL.exists(each) and not (each.resolve() == wal_path.resolve() and _may_be_unused(config)):
             raise DataDirectoryError(f"{each} already has the write-ahead log of a member")
-    with source.open("rb") as content:
-        content.seek(0)  # on some systems, a path in /dev/fd shares its position
-        digest = hashlib.file_digest(content, "sha256")
     digest.update(b"%x %d" % (founding.cluster_id, bump_revision))
     origin = b"%d %b" % (cluster.meta.index, digest.hexdigest().encode())
     with (

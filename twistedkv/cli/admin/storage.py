@@ -10,7 +10,7 @@ import click
 from twistedkv.cli.admin.snapshot import file_errors, snapshot_input
 from twistedkv.cli.arguments import exact_arguments, log_in_storage_option, storage_option
 from twistedkv.cli.command import Group
-from twistedkv.cli.failures import CommandError
+from twistedkv.cli.failures import CommandError, Status
 from twistedkv.cli.output import write_lines
 from twistedkv.cli.terminal import key_count, progress
 from twistedkv.gocompat.sizes import size_text
@@ -18,31 +18,46 @@ from twistedkv.gocompat.sizes import size_text
 
 @click.group(cls=Group)
 def storage() -> None:
-    """Copy and check databases, and import an etcd data directory."""
+    """Copy and check databases, and import the data of etcd or kine."""
 
 
 @storage.command("import", example="storage import /var/lib/etcd /var/lib/twistedkv")
-@exact_arguments("ETCD-DATA-DIR|SNAPSHOT TO", "storage import needs an etcd data directory or a snapshot, and TO")
+@click.argument("arguments", nargs=-1, metavar="[ETCD-DATA-DIR|SNAPSHOT] TO")
+@click.option(
+    "--kine", metavar="URL", help="Import from k3s or kine: its --datastore-endpoint, or the path of state.db."
+)
 @storage_option
 @log_in_storage_option
 @click.option("--wal-dir", metavar="DIR", help="etcd's --wal-dir; for a snapshot, where to create the write-ahead log.")
-def import_data(source: str, to: str, storage: str, log_in_storage: bool, wal_dir: str | None) -> None:
+def import_data(
+    arguments: tuple[str, ...], kine: str | None, storage: str, log_in_storage: bool, wal_dir: str | None
+) -> None:
     """Convert the data directory of a stopped etcd member (3.4 to 3.7) into the new data directory TO.
 
     Start twistedkv in TO with etcd's options, except --wal-dir. It takes the etcd member's place in the cluster, with
     all keys, their history, leases and users. With etcd 3.4, import all members before you start any of them. The etcd
     data directory is not changed. A snapshot becomes a new cluster with one member; `snapshot restore` has more
     options.
+
+    With --kine, the table of a stopped k3s becomes a new cluster with one member, with the same revisions. The command
+    first watches the table for 11 seconds to make sure that k3s is stopped, and does not change it.
     """
-    origin, target = Path(source), Path(to)
-    from twistedkv.app.data.offline import import_member, restore_member
+    if kine is not None and len(arguments) != 1:
+        raise CommandError("storage import --kine=URL needs one argument, TO", Status.BAD_ARGUMENTS)
+    if kine is None and len(arguments) != 2:
+        raise CommandError("storage import needs an etcd data directory or a snapshot, and TO", Status.BAD_ARGUMENTS)
+    source, target = arguments[0], Path(arguments[-1])
+    origin: Path | str = Path(source)
+    from twistedkv.app.data.offline import import_kine, import_member, restore_member
     from twistedkv.config.load import load_config
 
     log = Path(wal_dir) if wal_dir else None
     with file_errors(), progress("Importing") as report:
         config = load_config({"data-dir": str(target), "storage": storage, "log-in-storage": str(log_in_storage)}, {})
-        if origin.is_dir():
-            import_member(config, origin, log, report)
+        if kine is not None:
+            origin = f"kine's data at revision {import_kine(config, kine, log, report):,}"
+        elif Path(source).is_dir():
+            import_member(config, Path(source), log, report)
         else:
             with snapshot_input(source) as path:
                 restore_member(config, path, log, check_hash=True, bump_revision=0, progress=report)

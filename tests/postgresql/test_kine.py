@@ -1,0 +1,16 @@
+"""``storage import --kine`` from PostgreSQL."""
+
+from __future__ import annotations
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.postgresql.schemacase import OnPostgreSQL
+from tests.support.storage.kine import KineImportOnServer
+
+
+class PostgreSQLTests(KineImportOnServer, OnPostgreSQL, SynchronousTestCase):
+    @property
+    def endpoint(self) -> str:
+        schema = str(self.url.query["options"]).partition("=")[2]
+        url = self.url.difference_update_query(["options"]).update_query_dict({"search_path": schema})
+        return url.set(drivername="postgres").render_as_string(hide_password=False)
