@@ -10,10 +10,13 @@ from bench import kine
 from tests import ROOT
 from tests.kubernetes.client import KubernetesClient, Object
 from tests.kubernetes.processes import ApiServerProcess
+from tests.support import mysql
 from tests.support.clients.v3 import GrpcioClient
 from tests.support.servers.case import ServerCase
 from tests.support.servers.cluster import until
+from tests.support.servers.postgresql import Server
 from tests.support.servers.processes import HANG_S, TLSFiles, TwistedkvProcess
+from tests.support.storage.kine import mysql_endpoint
 from twistedkv.pb.kv_pb2 import KeyValue
 from twistedkv.pb.rpc_pb2 import RangeRequest, RangeResponse
 
@@ -83,6 +86,22 @@ class KineTests(ServerCase):
         )
         store, compaction = self.client(new), RangeRequest(key=b"compact_rev_key")
         until("it compacts", lambda: any(int(each.value) for each in _read(store, compaction)), HANG_S)
+
+
+class KineOnPostgreSQLTests(KineTests):
+    """kine on PostgreSQL, in the database that it chooses if the URL has none."""
+
+    def endpoint(self) -> str:
+        server = Server()
+        self.addCleanup(server.remove)
+        return server.url.set(drivername="postgres", database="").render_as_string(hide_password=False)
+
+
+class KineOnMySQLTests(KineTests):
+    """kine on MySQL."""
+
+    def endpoint(self) -> str:
+        return mysql_endpoint(mysql.new_database())
 
 
 def _objects(client: KubernetesClient) -> list[list[Object]]:

@@ -20,6 +20,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.kubernetes.client import ApiError, KubernetesClient, Object
 from tests.kubernetes.processes import ControlPlane
+from tests.support import mysql
 from tests.support.servers.cluster import ClusterOfProcesses, Make, until
 from tests.support.servers.postgresql import Server, connect
 from tests.support.servers.processes import HANG_S, Etcd37Process, TwistedkvProcess
@@ -118,7 +119,6 @@ class OneMemberTests(SynchronousTestCase):
     """A member on SQLite."""
 
     members: ClassVar[Sequence[Make]] = (TwistedkvProcess,)
-    everything_in_postgresql = False
     shared: ClassVar = SharedControlPlane()
 
     def setUp(self) -> None:
@@ -132,18 +132,14 @@ class OneMemberTests(SynchronousTestCase):
     def _start(self, cleanup: ExitStack) -> ControlPlane:
         directory = Path(cleanup.enter_context(TemporaryDirectory(prefix="twistedkv-kubernetes-")))
         store = ClusterOfProcesses(directory, self.members)
-        if self.everything_in_postgresql:
-            database = Server()
-            cleanup.callback(database.remove)
-            for member in store.members:
-                with connect(database.url) as connection:
-                    connection.execute(f"CREATE DATABASE {member.name}")
-                url = database.url.set(drivername="postgresql", database=member.name)
-                member.options += ("--log-in-storage", f"--storage={url.render_as_string(hide_password=False)}")
+        self.choose_storage(store, cleanup)
         control_plane = ControlPlane(directory, store, [_EVENT_TTL])
         cleanup.callback(control_plane.kill)
         control_plane.start()
         return control_plane
+
+    def choose_storage(self, store: ClusterOfProcesses, cleanup: ExitStack) -> None:
+        """Give the members their databases, unless they use the default."""
 
     def each(self, function: Callable[[str], object], names: Sequence[str]) -> None:
         """Call a function for each name, by 16 threads."""
@@ -302,13 +298,28 @@ class ThreeMembersTests(OneMemberTests):
 class PostgreSQLTests(OneMemberTests):
     """A member that keeps everything in PostgreSQL."""
 
-    everything_in_postgresql = True
+    def choose_storage(self, store: ClusterOfProcesses, cleanup: ExitStack) -> None:
+        database = Server()
+        cleanup.callback(database.remove)
+        for member in store.members:
+            with connect(database.url) as connection:
+                connection.execute(f"CREATE DATABASE {member.name}")
+            url = database.url.set(drivername="postgresql", database=member.name)
+            member.options += ("--log-in-storage", f"--storage={url.render_as_string(hide_password=False)}")
 
 
 class ThreeMembersInPostgreSQLTests(PostgreSQLTests):
     """Three members, each of which keeps everything in a database of its own."""
 
     members = (TwistedkvProcess,) * 3
+
+
+class MySQLTests(OneMemberTests):
+    """A member on MySQL."""
+
+    def choose_storage(self, store: ClusterOfProcesses, cleanup: ExitStack) -> None:
+        for member in store.members:
+            member.options += (f"--storage={mysql.new_database()}",)
 
 
 class EtcdTests(OneMemberTests):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from contextlib import closing
 from pathlib import Path
 from typing import Any
@@ -47,6 +48,11 @@ _IMPORTED = [  # revision, key, create_revision, version, lease, value, tombston
 ]
 
 
+def mysql_endpoint(url: str) -> str:
+    """The URL of a MySQL database in kine's spelling."""
+    return re.sub(r"@([^@/]*)/", r"@tcp(\1)/", url)
+
+
 class KineImport(OnDatabase):
     """A mixin whose database has a table of kine."""
 
@@ -55,7 +61,7 @@ class KineImport(OnDatabase):
         self.patch(kine, "QUIET_S", 0)
         self.data = Path(self.mktemp()).absolute()
         self.target = f"sqlite:///{self.data}/twistedkv.db"
-        self.kind = self.url.get_backend_name()
+        self.kind = self.name.lower()
         number, name, value = _COLUMNS[self.kind]
         self.execute(
             f"CREATE TABLE kine (id {number} PRIMARY KEY, name {name}, created INTEGER, deleted INTEGER, "

@@ -1,0 +1,14 @@
+"""``storage import --kine`` from MySQL."""
+
+from __future__ import annotations
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.support.mysql import OnMySQL
+from tests.support.storage.kine import KineImportOnServer, mysql_endpoint
+
+
+class MySQLTests(KineImportOnServer, OnMySQL, SynchronousTestCase):
+    @property
+    def endpoint(self) -> str:
+        return mysql_endpoint(self.storage)
