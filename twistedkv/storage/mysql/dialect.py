@@ -20,6 +20,7 @@ from twisted.logger import Logger
 from twistedkv.storage.backend import BackendError, DatabaseInUseError, DatabaseUnavailableError, Size
 from twistedkv.storage.mysql import advice
 from twistedkv.storage.mysql.url import MySQLURL
+from twistedkv.storage.mysql.views import MySQLExpressions
 from twistedkv.storage.sql.dialect import IN_USE, Dialect, constant
 from twistedkv.storage.sql.schema import HEAD_BYTES, STATE, key_revisions, metadata
 
@@ -65,6 +66,7 @@ class MySQL(Dialect):
     """
 
     paramstyle = "format"
+    views = MySQLExpressions()
     extra = "mysql"
     driver = "pymysql"
     is_remote = True
@@ -106,8 +108,8 @@ class MySQL(Dialect):
     def reading_engine(self) -> Engine:
         return self.engine_with(lambda _: None, connect_args={"writes": False})  # so this may be a replica
 
-    def _for_engine(self, writes: bool = True, client_flag: int = 0, **_: object) -> Session:
-        session = self.connect(writes, client_flag)
+    def _for_engine(self, writes: bool = True, client_flag: int = 0, password: str = "", **_: object) -> Session:
+        session = self.connect(writes, client_flag, password)
         with self._sessions_lock:
             if not self._interrupted.is_set():
                 self._sessions.add(session)
@@ -115,7 +117,7 @@ class MySQL(Dialect):
         session.close()
         raise DatabaseUnavailableError(f"{self.display_url}: connection refused, because this member is stopping")
 
-    def connect(self, writes: bool = True, client_flag: int = 0) -> Session:
+    def connect(self, writes: bool = True, client_flag: int = 0, password: str = "") -> Session:
         """Open a session without a lock. If no server is suitable, raises the most telling of the driver's errors.
 
         Raises:
@@ -123,11 +125,12 @@ class MySQL(Dialect):
         """
         from twistedkv.storage.mysql.driver import Error, Session  # needs the driver
 
+        location = self.location._replace(password=password or self.fresh_password() or self.location.password)
         errors = []
         for server in (servers := self._servers):
             if errors and self._interrupted.is_set():
                 break
-            session = Session(self.location, *server, client_flag)
+            session = Session(location, *server, client_flag)
             try:
                 session.start()
                 self._configure(session, writes)
@@ -242,7 +245,8 @@ class MySQL(Dialect):
 
     def indexed(self, key: ColumnElement[bytes]) -> ColumnElement[bytes]:
         hashed = func.concat(func.left(key, constant(HEAD_BYTES)), func.unhex(func.sha2(key, constant(256))))
-        return func.if_(func.length(key) <= constant(HEAD_BYTES), key, hashed, type_=LargeBinary)
+        stored = func.if_(func.length(key) <= constant(HEAD_BYTES), key, hashed)
+        return func.left(stored, constant(HEAD_BYTES + 32), type_=LargeBinary)  # no BLOB, which is grouped on disk
 
     @contextmanager
     def replacing(self, connection: Connection) -> Iterator[None]:

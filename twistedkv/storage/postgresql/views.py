@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from sqlalchemy import Integer, case, cast, func, literal_column
 
-from twistedkv.storage.sql.schema import head
+from twistedkv.storage.sql.schema import HEAD_BYTES
 from twistedkv.storage.sql.views.expressions import Expressions, Value
 
 # Valid UTF-8 without zero bytes, in hexadecimal. RFC 3629 §4.
@@ -47,5 +47,5 @@ class PostgreSQLExpressions(Expressions):
     def lease_id(self, number: Value) -> Value:
         return func.lpad(func.to_hex(number), 16, "0")
 
-    def indexed(self, entry_key: Value) -> Value:
-        return head(entry_key)
+    def raw_key(self, entry_key: Value) -> Value:
+        return func.substring(entry_key, 1, HEAD_BYTES)

@@ -93,6 +93,7 @@ class SQLBackend:
         self.is_remote = dialect.is_remote
         self.takes_lazy_batches = True
         self.wal_location = wal_location
+        self.use_password_command = dialect.use_password_command if dialect.is_remote else None
         self._dialect = dialect
         self._seeking = dialect if isinstance(dialect, SeekingDialect) else None
         self._times = RevisionTimes() if self._seeking else PlainRevisionTimes()
@@ -198,7 +199,7 @@ class SQLBackend:
     def records(self, bucket: Bucket) -> dict[bytes, bytes]:
         table = buckets[bucket]
         with self._connected() as connection:
-            found = dict(starmap(restore, self._dialect.rows(connection, select(table.c["key", "value"]), {})))
+            found = dict(starmap(restore, self._dialect.rows(connection, select(*table.c["key", "value"]), {})))
         if bucket is Bucket.META:
             found.pop(MARK, None)
         return found
@@ -411,8 +412,7 @@ class SQLBackend:
                 if self._newest < known:  # a compaction never deletes the newest row
                     self._newest = known
                     raise DatabaseChangedError(self._dialect.display_url)
-                if self._dialect.views is not None:
-                    update_views(connection, self._dialect.views)
+                update_views(connection, self._dialect)
             if self._commits is not None and is_first:
                 self._commits.committed()
         except BaseException:

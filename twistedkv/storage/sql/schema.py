@@ -17,12 +17,15 @@ from sqlalchemy import (
     Boolean,
     Column,
     Connection,
+    DateTime,
     Index,
     Insert,
     Integer,
     LargeBinary,
     MetaData,
     PrimaryKeyConstraint,
+    SmallInteger,
+    String,
     Table,
     Text,
     bindparam,
@@ -34,7 +37,9 @@ from sqlalchemy import (
     text,
     update,
 )
+from sqlalchemy.ext.compiler import compiles
 from sqlalchemy.schema import CreateColumn
+from sqlalchemy.sql.functions import FunctionElement
 from twisted.logger import Logger
 
 from twistedkv.storage.backend import BackendError, Bucket
@@ -115,10 +120,10 @@ buckets: Mapping[Bucket, Table] = {
     )
     for bucket in Bucket
 }
+_TYPES: Mapping[type, type] = {int: BigInteger, bool: Boolean, bytes: LargeBinary}
 for _bucket, _fields in FIELDS.items():  # since version 5; only the views read them
     for _name, _type in _fields.types.items():
-        _types = {int: BigInteger(), bool: Boolean(), bytes: revisions.c.value.type}
-        buckets[_bucket].append_column(Column(_name, _types[_type]))
+        buckets[_bucket].append_column(Column(_name, _TYPES[_type]))
 
 revision_times = Table(  # when each revision was reached: a row for each second that had changes
     "revision_times",
@@ -140,9 +145,42 @@ view_queries = Table(  # the views that twistedkv.storage.sql.views has created
 
 schema_version = Table("schema_version", metadata, Column("version", Integer, nullable=False))
 
+
+class Moment(DateTime):
+    """A time with fractions of a second. A dialect may compile it to a type of its own."""
+
+
+class Now(FunctionElement[object]):
+    """The server's time, as the default of a :class:`Moment`."""
+
+    inherit_cache = True
+
+
+@compiles(Now)
+def _now(*_: object, **__: object) -> str:
+    return "CURRENT_TIMESTAMP"
+
+
+# The tables that only exist with --log-in-storage. Every release takes raft_log as the sign that the WAL is here.
+log_metadata = MetaData()
+
+raft_log = Table(  # see twistedkv.storage.sql.log.table
+    "raft_log",
+    log_metadata,
+    Column("number", BigInteger, primary_key=True, autoincrement=False),
+    Column("kind", SmallInteger, nullable=False),
+    Column("last_index", BigInteger, nullable=False),  # of the WAL before this record
+    Column("payload", LargeBinary, nullable=False),  # see twistedkv.storage.wal.format
+    Column("written", Moment(timezone=True), nullable=False, server_default=Now()),
+)
+
+raft_log_owner = Table(  # a single row, after the first start
+    "raft_log_owner", log_metadata, Column("process", String(64), primary_key=True)
+)
+
 authority = Table(  # a single row, and only if twistedkv.app.pki.shared has created it
     "certificate_authority",
-    MetaData(),
+    log_metadata,
     Column("certificate", LargeBinary, nullable=False),
     Column("key", LargeBinary, nullable=False),
 )
@@ -215,7 +253,7 @@ def _add_fields(connection: Connection) -> None:
     for bucket, fields in FIELDS.items():
         table = buckets[bucket]
         _add_columns(connection, table)
-        page = select(table.c["key", "value"]).order_by(table.c.key).limit(MIGRATED_RECORDS)
+        page = select(*table.c["key", "value"]).order_by(table.c.key).limit(MIGRATED_RECORDS)
         records = connection.execute(page).all()
         while records:
             changes = [dict(zip(fields.types, fields.of(value), strict=True), old=key) for key, value in records]
