@@ -315,11 +315,11 @@ class ThreeMembersInPostgreSQLTests(PostgreSQLTests):
 
 
 class MySQLTests(OneMemberTests):
-    """A member on MySQL."""
+    """A member that keeps everything in MySQL."""
 
     def choose_storage(self, store: ClusterOfProcesses, cleanup: ExitStack) -> None:
         for member in store.members:
-            member.options += (f"--storage={mysql.new_database()}",)
+            member.options += ("--log-in-storage", f"--storage={mysql.new_database()}")
 
 
 class EtcdTests(OneMemberTests):
