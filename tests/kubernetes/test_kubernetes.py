@@ -318,8 +318,10 @@ class MySQLTests(OneMemberTests):
     """A member that keeps everything in MySQL."""
 
     def choose_storage(self, store: ClusterOfProcesses, cleanup: ExitStack) -> None:
+        database = mysql.Server(settings=())  # the shared server is not durable enough for the log
+        cleanup.callback(database.remove)
         for member in store.members:
-            member.options += ("--log-in-storage", f"--storage={mysql.new_database()}")
+            member.options += ("--log-in-storage", f"--storage={mysql.new_database(database.url)}")
 
 
 class EtcdTests(OneMemberTests):
