@@ -78,7 +78,7 @@ COMMANDS: Final = {
         "admin.snapshot:hashkv", "Print the hash of the keys and their history in a snapshot.", _BACKUP
     ),
     "storage": LazyCommand(
-        "admin.storage:storage", "Copy and check databases, and import an etcd data directory.", _BACKUP
+        "admin.storage:storage", "Copy and check databases, and import the data of etcd or kine.", _BACKUP
     ),
     "v2": LazyCommand("v2.commands:v2", "Copy keys of the old v2 API to v3 keys and back.", _BACKUP),
     "migrate": LazyCommand("admin.snapshot:migrate", "Does nothing; kept for scripts written for etcdutl.", _BACKUP),
