@@ -34,6 +34,7 @@ _IDLE_S: Final = 10  # RFC 7766 §6.2.3
 
 _HEADER: Final = struct.Struct("!6H")  # RFC 1035 §4.1.1
 _RESPONSE, _AUTHORITATIVE, _TRUNCATED, _ECHOED = 0x8000, 0x400, 0x200, 0x7900  # the opcode and RD are echoed
+_DNSSEC_OK: Final = 0x8000  # a flag of EDNS that is echoed (RFC 3225 §3)
 _ASKED_NAME: Final = b"\xc0\x0c"  # points to the question, so an answer has the case in which it was asked
 
 
@@ -66,19 +67,17 @@ class Responder:
         """The response to a message; None if it gets none."""
         if not _HEADER.size <= len(data) <= _EDNS_BYTES or data[2] & 0x80:  # answering a response could start a loop
             return None
-        query = dns.Message()
+        query, size, options, is_unknown_version = dns.Message(), _PLAIN_BYTES, [], False
         try:
             query.fromStr(data)
+            if edns := next((each for each in query.additional if each.type == dns.OPT), None):
+                size = min(max(edns.cls, _PLAIN_BYTES), _EDNS_BYTES)
+                is_unknown_version = bool(edns.ttl & 0xFF0000)  # RFC 6891 §6.1.3
+                options = [struct.pack("!xHHBxH2x", dns.OPT, _EDNS_BYTES, is_unknown_version, edns.ttl & _DNSSEC_OK)]
             question = _question(query, data)
         except (EOFError, ValueError, struct.error, IndexError, TypeError):
-            return _response(data, b"", _Answer(dns.ENOTIMP if query.opCode else dns.EFORMAT), [], _PLAIN_BYTES)
-        asked, size, options = query.queries[0], _PLAIN_BYTES, []
-        is_unknown_version = False
-        if edns := next((each for each in query.additional if each.type == dns.OPT), None):
-            size = min(max(edns.cls, _PLAIN_BYTES), _EDNS_BYTES)
-            is_unknown_version = bool(edns.ttl & 0xFF0000)  # RFC 6891 §6.1.3
-            options = [struct.pack("!xHHB5x", dns.OPT, _EDNS_BYTES, is_unknown_version)]
-        answer = _Answer(dns.OK) if is_unknown_version else self._look_up(asked)
+            return _response(data, b"", _Answer(dns.ENOTIMP if query.opCode else dns.EFORMAT), options, size)
+        answer = _Answer(dns.OK) if is_unknown_version else self._look_up(query.queries[0])
         return _response(data, question, answer, options, _TCP_BYTES if over_tcp else size)
 
     def _look_up(self, asked: dns.Query) -> _Answer:

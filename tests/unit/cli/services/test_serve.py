@@ -142,6 +142,13 @@ class DNSTests(CatalogCase):
             self.assertEqual(parsed(self.responder.respond(data, False)).rCode, code)
         self.assertIsNone(self.responder.respond(self.responder.respond(usual, False) or b"", False))
 
+    def test_edns_is_echoed(self) -> None:
+        """Errors have EDNS too, and its flag for DNSSEC is copied, or a resolver would conclude that we lack it."""
+        usual = query(WEB, size=512)[:-4] + b"\x80\0\0\0"
+        for data in (usual, usual[:2] + b"\x10" + usual[3:], usual.replace(b"\x03web\x07", b"\x0bweb.")):
+            options = parsed(self.responder.respond(data, False)).additional
+            self.assertEqual([(each.type, each.ttl) for each in options], [(dns.OPT, 0x8000)])
+
     def test_damaged_queries(self) -> None:
         """A damaged query gets a well-formed response or none."""
         random = Random(1)
