@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import shlex
 import traceback
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import Any, Final
 
@@ -79,13 +79,14 @@ def render(template: Path, functions: Functions) -> bytes:
         raise CommandError(f"cannot read {template}: {getattr(error, 'strerror', 'it is not text in UTF-8')}") from None
     environment = SandboxedEnvironment(
         undefined=StrictUndefined,
+        finalize=_written,
         keep_trailing_newline=True,
         trim_blocks=True,
         lstrip_blocks=True,
         newline_sequence="\r\n" if "\r\n" in source else "\n",
     )
     environment.filters.update(
-        json=_as_json, yaml=_as_yaml, shell=lambda each: shlex.quote(str(each)), from_json=json.loads
+        json=_as_json, yaml=_as_yaml, shell=lambda each: shlex.quote(str(_written(each))), from_json=json.loads
     )
     names = {name: getattr(functions, name) for name in ("key", "keys", "service", "services")}
     try:
@@ -103,6 +104,15 @@ def _name(name: object) -> bytes:
     if not (text := str(name)):  # an undefined variable raises its error here
         raise CommandError("the name of a key or service is empty")
     return text.encode()
+
+
+def _written(value: object) -> object:
+    """Refuse what Jinja2 would write as ``<… at 0x7f…>``, such as ``keys("a/").items`` for the key ``a/items``."""
+    if isinstance(value, Iterator):
+        raise TypeError("a sequence cannot be written as it is; add a filter such as join or json")
+    if callable(value) and not isinstance(value, Undefined):
+        raise TypeError('a function cannot be written; call it, or write ["items"] instead of .items for such a name')
+    return value
 
 
 def _plain(value: object) -> Any:

@@ -46,6 +46,10 @@ class TemplateTests(SynchronousTestCase):
         self.assertEqual(json.loads(self.render(source)), [1, 7, {"a": "1", "b": "2"}, [2, 1], 2, 2, []])
         self.assertEqual(set(self.skipped), {b"services/web/3"})
 
+    def test_nothing(self) -> None:
+        """A condition without ``else`` may give nothing."""
+        self.assertEqual(self.render("a{{ 1 if key('s/a') == '2' }}b"), "ab")
+
     def test_files_from_windows(self) -> None:
         """A byte order mark is dropped, and the line ends stay."""
         for encoding in ("utf-8-sig", "utf-16"):
@@ -56,6 +60,7 @@ class TemplateTests(SynchronousTestCase):
         """A fault in a template, or a step out of the sandbox, is one line with the line's number."""
         faults = ["1 +", "1 / 0", "1 | none", "key('none')", "key('')", "key('nul')", "key('binary')", "key(typo)"]
         faults += ["typo", "typo | json", "[typo] | yaml", "typo | shell", "'{' | from_json", "range(10**9)"]
+        faults += ["keys('s/').items", "keys('s/').values | shell", "service('web') | map(attribute='port')"]
         faults += ["key.__self__", "''.__class__", "service('web')[0].parse.__globals__"]
         for source in [*(f"{{{{ {each} }}}}" for each in faults), f"{{% include '{self.file}' %}}"]:
             error = self.assertRaises(CommandError, self.render, f"a\n{source}\nb")
