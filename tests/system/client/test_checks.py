@@ -43,12 +43,13 @@ class KindTests(ServerCase):
         self.assertIn("404", str(self.assertRaises(OSError, Check(f"http://{address}/no", timeout_s=HANG_S).run)))
 
     def test_https(self) -> None:
-        """The certificate must be from the CA, unless it is not verified."""
-        ca = authority(self.directory / "ca")
+        """The certificate must be from the CA, which need not be a root, unless the check is told not to verify it."""
+        ca = authority(self.directory / "ca", authority(self.directory / "root"))
         pair, context = signed_pair(ca, self.directory / "pair", "127.0.0.1"), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.load_cert_chain(pair.certificate, pair.key)
         check = partial(Check, f"https://{self.serve(context)}/", timeout_s=HANG_S)
-        self.assertRaises(ssl.SSLCertVerificationError, check().run)
+        for untrusting in (check(), check(verify="")):
+            self.assertRaises(ssl.SSLCertVerificationError, untrusting.run)
         self.assertTrue(check(verify=False).run() and check(verify=ca.certificate).run())
 
     def test_tcp(self) -> None:
@@ -60,6 +61,14 @@ class KindTests(ServerCase):
             port.listen()
             self.assertTrue(Check(f"tcp://{address}").run())
             self.assertRaises(OSError, Check(f"http://{address}", timeout_s=0.05).run)
+
+    def test_tcp_to_itself(self) -> None:
+        """A closed port fails even if the system happens to choose it as the source, which connects it to itself."""
+        with socket.socket() as port:
+            port.bind(("127.0.0.1", 0))
+            port.connect(port.getsockname())
+            self.patch(socket, "create_connection", lambda *_: port)
+            self.assertRaises(ConnectionRefusedError, Check(f"tcp://127.0.0.1:{port.getsockname()[1]}").run)
 
     def test_command(self) -> None:
         """A command passes with status 0, and one that hangs is killed with its children."""

@@ -78,7 +78,9 @@ class Check:
             context = ssl.create_default_context(cafile=None if isinstance(self.verify, bool) else self.verify)
         except OSError as error:
             raise ValueError(f"the CA file {self.verify} of the check cannot be used: {error}") from error
-        if not self.verify:
+        # Python 3.13 has changed both. Like curl, take an intermediate CA, and one without the optional extensions.
+        context.verify_flags = context.verify_flags & ~ssl.VERIFY_X509_STRICT | ssl.VERIFY_X509_PARTIAL_CHAIN
+        if self.verify is False:  # not for an empty name, as from a variable that is not set
             context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
         return context
 
@@ -91,7 +93,9 @@ class Check:
         url = urlsplit(self.target)
         host = url.hostname or ""
         if url.scheme == "tcp":
-            socket.create_connection((host, url.port), self.timeout_s).close()
+            with socket.create_connection((host, url.port), self.timeout_s) as port:
+                if _is_connected_to_itself(port):
+                    raise ConnectionRefusedError("nothing listens on the port")
             return True
         if url.scheme == "https":
             connection: HTTPConnection = HTTPSConnection(
@@ -118,6 +122,13 @@ class Check:
                 return True
             os.killpg(run.pid, signal.SIGKILL)
         raise TimeoutError
+
+
+def _is_connected_to_itself(port: socket.socket) -> bool:
+    """That happens if nothing listens on a local port, and the system chooses the same one as the source."""
+    with suppress(OSError):  # the server has already reset the connection
+        return bool(port.getsockname() == port.getpeername())
+    return False
 
 
 class Health:
