@@ -150,12 +150,18 @@ def open_channel(chosen: Settings, reactor: Reactor, patient: bool = True) -> Ch
 
 
 def run_reactor(work: Callable[[], Coroutine[Any, Any, T]], reactor: Reactor) -> T:
-    """Run the reactor until ``work`` is done, and return its result."""
+    """Run the reactor until ``work`` is done, and return its result.
+
+    Raises:
+        SignalError: a signal has cancelled the work, or has come too late for that.
+    """
     from twisted.internet.defer import CancelledError, Deferred
     from twisted.python.failure import Failure
 
     results: list[T | Failure] = []
     signals: list[int] = []
+    was_cancelled = False  # then the work may decide that this is its regular end
+    handlers = {number: signal.getsignal(number) for number in (signal.SIGINT, signal.SIGTERM)}
 
     def begin() -> None:
         def interrupt(number: int, frame: FrameType | None) -> None:
@@ -164,18 +170,24 @@ def run_reactor(work: Callable[[], Coroutine[Any, Any, T]], reactor: Reactor) ->
             reactor.callFromThread(cancel)
 
         def cancel() -> None:
+            nonlocal was_cancelled
+            was_cancelled |= not results
             running.cancel()
 
-        signal.signal(signal.SIGINT, interrupt)
-        signal.signal(signal.SIGTERM, interrupt)
+        for number in handlers:
+            signal.signal(number, interrupt)
         running = Deferred.fromCoroutine(work())  # only now, because it may set other handlers
         running.addBoth(results.append).addBoth(lambda _: reactor.stop())
 
     reactor.callWhenRunning(begin)
     reactor.run()
+    for number, handler in handlers.items():  # ours do nothing without the reactor
+        signal.signal(number, handler)
     (result,) = results
     if isinstance(result, Failure):
         if signals and result.check(CancelledError):
             raise SignalError(signals[0])
         result.raiseException()
+    if signals and not was_cancelled:
+        raise SignalError(signals[0])
     return result

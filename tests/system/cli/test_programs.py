@@ -301,3 +301,15 @@ class RenderTests(Case):
         self.command.terminate()
         self.expect_end(0)
         self.assertEqual(self.files(), {"out": "edited\n"})
+
+
+class LateSignalTests(Case):
+    def test_run(self) -> None:
+        """A signal that arrives when the keys have been read ends ``run``, which does not start its program."""
+        for owner, name in ("reactor", "stop"), ("os", "execve"):
+            setup = (
+                f"from twisted.internet import reactor; real = {owner}.{name}; "
+                f"{owner}.{name} = lambda *given: (signal.raise_signal(signal.SIGTERM), real(*given))"
+            )
+            self.tkv("run", "--env=s/", "--", "echo", "started", setup=setup)
+            self.expect_end(-signal.SIGTERM)
