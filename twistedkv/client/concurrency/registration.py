@@ -14,6 +14,7 @@ from twistedkv.client.concurrency.contender import until_deleted
 from twistedkv.client.concurrency.task import LeasedTask, first_of
 from twistedkv.client.kv.txn import put_request
 from twistedkv.client.transport.channel import Channel
+from twistedkv.client.transport.retry import LASTING
 from twistedkv.errors import KVError, LeaseNotFoundError
 from twistedkv.pb.keys import as_bytes
 from twistedkv.pb.methods import LEASE_REVOKE, PUT, TXN
@@ -86,19 +87,33 @@ class Registration(LeasedTask):
         """Delete the key, and then wait. A cluster that returns from an outage gives each lease its whole TTL again."""
         self._lease.revoke().addErrback(lambda _: None)  # also ends its renewal
         while self._holders:
-            holder = min(self._holders)
             try:
-                with suppress(LeaseNotFoundError):
-                    await self._channel.unary(LEASE_REVOKE, LeaseRevokeRequest(ID=holder))
-                self._holders.discard(holder)
+                await self._revoke_holders()
             except KVError:
                 await deferLater(self._channel.reactor, _RETRY_S)
         await Deferred()
 
+    async def _clean_up(self) -> None:
+        if self._lease.is_alive:
+            self._holders.discard(self._lease.id)
+        await super()._clean_up()
+        await self._revoke_holders()
+
+    async def _revoke_holders(self) -> None:
+        for holder in sorted(self._holders):
+            with suppress(LeaseNotFoundError):
+                await self._channel.unary(LEASE_REVOKE, LeaseRevokeRequest(ID=holder))
+            self._holders.discard(holder)
+
     async def _attempt(self) -> None:
         lease = await self._renew_lease()
         self._holders.add(lease.id)
-        response = await self._channel.unary(PUT, put_request(self._key, self._value, lease))
+        try:
+            response = await self._channel.unary(PUT, put_request(self._key, self._value, lease))
+        except KVError as error:
+            if error.code in LASTING:  # it has certainly not got the key
+                self._holders.discard(lease.id)
+            raise
         self._holders = {lease.id}
         self._is_put = True
         try:

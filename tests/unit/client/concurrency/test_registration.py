@@ -10,9 +10,13 @@ from tests.support.logs import logged_warnings
 from tests.support.memorycluster import MemoryClusterCase
 from twistedkv.client import Check, Client
 from twistedkv.errors import PermissionDeniedError
-from twistedkv.pb.methods import LEASE_KEEP_ALIVE, TXN
+from twistedkv.pb.methods import LEASE_KEEP_ALIVE, PUT, TXN
 from twistedkv.pb.rpc_pb2 import LeaseKeepAliveRequest
 from twistedkv.protocols.rpc import Call, ServerMethod
+
+
+def refuse(call: Call) -> None:
+    raise PermissionDeniedError
 
 
 class CheckedTests(MemoryClusterCase):
@@ -84,15 +88,25 @@ class CheckedTests(MemoryClusterCase):
         self.assertIsNone(self.after(20))
         self.assertIsNotNone(self.after(1, True))
 
+    def test_end_after_an_outage(self) -> None:
+        """A block that ends right after an outage deletes its key, whose lease the client had given up."""
+        self.enter()
+        self.outage()
+        self.run_now(self.registration.__aexit__())
+        self.assertIsNone(self.after(0))
+
     def test_no_permission(self) -> None:
         """A missing permission is an error at the start, although the check does not pass yet."""
-
-        def refuse(call: Call) -> None:
-            raise PermissionDeniedError
-
         self.results = [False]
         self.cluster.replace(ServerMethod(TXN, refuse))
         self.failureResultOf(self.begin(self.registration.__aenter__()), PermissionDeniedError)
+
+    def test_lost_permission(self) -> None:
+        """Attempts that are refused for a long time leave no leases to remember."""
+        self.cluster.replace(ServerMethod(PUT, refuse))
+        self.enter()
+        self.assertIsNone(self.after(60))
+        self.assertLessEqual(len(self.registration._holders), 2)
 
     def test_invalid_checks(self) -> None:
         """A check that could never work is refused when it is made."""
