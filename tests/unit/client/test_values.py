@@ -92,6 +92,7 @@ class ValueTests(MemoryClusterCase):
         self.successResultOf(second)
         self.assertTrue(lock.is_held and self.run_now(self.kv.txn([lock.held])))
         self.run_now(lock.release())
+        self.assertFalse(self.run_now(self.kv.txn([lock.held])))
         self.assertEqual((lock.is_held, self.leases(), self.run_now(self.kv.count())), (False, [], 0))
 
     def test_lost_lock(self) -> None:
@@ -106,7 +107,7 @@ class ValueTests(MemoryClusterCase):
         """Keys lack the prefix, and a malformed value counts as missing."""
         seen: list[object] = []
         mirror = self.run_now(self.kv.mirror_json("c/", lambda *change: seen.append(change)).__aenter__())
-        for key, value in ("c/a", "[1]"), ("c/b", "{"), (b"c/\xff", "1"):
+        for key, value in ("c/a", "[1]"), ("c/b", "{"), (b"c/\xff", "1"), ("c/deep", "[" * 100_000):
             self.run_now(self.kv.put(key, value))
         mirror["a"].append(2)
         self.assertEqual((dict(mirror), len(mirror), mirror.get("b", 0)), ({"a": [1]}, 1, 0))

@@ -52,7 +52,7 @@ class Lock(Contender):
     @property
     def held(self) -> Compare:
         """A condition for transactions: refuse them if we have lost the lock, even if we don't know that yet."""
-        return created_at(self.key, self.revision)
+        return created_at(self.key, self.revision or -1)  # 0 would be true for a key that does not exist
 
     @returns_deferred
     async def acquire(self) -> None:

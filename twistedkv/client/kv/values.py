@@ -39,7 +39,7 @@ def decoded(key: str | bytes, value: bytes, decode: Callable[[bytes], T]) -> T:
     """Decode a value. The ValueError for a malformed one names its key."""
     try:
         return decode(value)
-    except ValueError as error:
+    except (ValueError, RecursionError) as error:  # JSON can be nested too deeply
         raise ValueError(f"cannot decode the value of {as_text(key)!r}: {error}") from None
 
 
