@@ -285,6 +285,8 @@ class Client:
             ttl_s: of its own lease: how long the lock remains if this program crashes.
             timeout_s: how long to wait for the lock before a TimeoutError; None: for ever.
         """
+        if timeout_s is not None and timeout_s <= 0:
+            raise ValueError("timeout_s must be above 0, because even a free lock takes a request")
         if lease is None:
             return LeasedLock(self.channel, as_bytes(name), checked_ttl(ttl_s), timeout_s)
         return Lock(self.channel, as_bytes(name), granted_id(lease), lease, timeout_s)
@@ -344,6 +346,8 @@ class Client:
             check: the key exists only while this :class:`Check`, or one with this target, passes.
         """
         if isinstance(key, Instance):
+            if value:
+                raise TypeError("an instance has no value; pass its TTL as ttl_s")
             value, key = key.encoded(), key.key
         check = check if check is None or isinstance(check, Check) else Check(check)
         return Registration(self.channel, as_bytes(key), as_bytes(value), ttl_s, check)

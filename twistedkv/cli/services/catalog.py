@@ -18,8 +18,6 @@ from twistedkv.pb.keys import as_bytes
 class Catalog:
     """Follows the cluster from :meth:`load` on, and keeps the last state through an outage.
 
-    Names of services are in lower case, because DNS ignores the case.
-
     Attributes:
         mirror: ``async with`` it, and then call :meth:`load`.
     """
@@ -75,7 +73,7 @@ class Catalog:
                 new = Instance.parse(key, change.value)
             except ValueError as error:
                 log_malformed(key, error)
-        service = key.removeprefix(SERVICES).partition(b"/")[0].decode(errors="replace").lower()
+        service = key.removeprefix(SERVICES).partition(b"/")[0].decode(errors="replace")
         instances = self._services.setdefault(service, {})
         old = instances.pop(key, None)
         self._sorted.pop(service, None)

@@ -82,8 +82,8 @@ class Instance:
             ValueError: it is none of these.
         """
         service, slash, _ = key.removeprefix(SERVICES).decode().partition("/")
-        if not (service and slash and service.isprintable()):
-            raise ValueError("its name is not services/NAME/INSTANCE")
+        if not (slash and re.fullmatch(r"[a-z0-9_.-]+", service)):  # templates write the name as it is
+            raise ValueError("its name is not services/NAME/INSTANCE, with a NAME in lower case")
         text = value.decode("utf-8-sig").strip()
         if not text.startswith("{"):
             return cls(service, text)
@@ -109,13 +109,14 @@ def log_malformed(key: bytes, error: ValueError) -> None:
 
 def instances_in(pairs: Iterable[tuple[bytes, bytes]], on_malformed: OnMalformed = log_malformed) -> list[Instance]:
     """The instances in keys and their values, such as the ``items()`` of a mirror, sorted by service and address."""
-    found = []
+    found = {}
     for key, value in pairs:
         try:
-            found.append(Instance.parse(key, value))
+            each = Instance.parse(key, value)
+            found[each.service, each.address] = each  # an address counts once, however many keys have it
         except ValueError as error:
             on_malformed(key, error)
-    return sorted(found, key=lambda each: (each.service, each.address))
+    return [found[each] for each in sorted(found)]
 
 
 async def read_instances(channel: Channel, service: str = "", tag: str = "") -> list[Instance]:
