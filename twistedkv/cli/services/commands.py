@@ -70,6 +70,8 @@ async def register(
     log_to_terminal()
     with as_command_error(ValueError, status=Status.BAD_ARGUMENTS):
         instance, check = Instance(name, address, tags), _check(options)
+        if instance.port is None:
+            raise ValueError(f"{address} has no port; write it as in {instance.address}:8080")
         registration = Registration(channel, instance.key, instance.encoded(), max(1, round(ttl)), check)
     if program:
         find_program(program[0])
@@ -116,7 +118,7 @@ async def list_instances(channel: Channel, name: str, tag: str) -> None:
     rows = [(each.service, each.address, ",".join(each.tags), _age(each.since, now)) for each in instances]
     show_table(("SERVICE", "ADDRESS", "TAGS", "AGE"), rows, [described(each) for each in instances], numbers=(3,))
     if not instances:
-        say("no instance is registered; see `tkv service register --help`")
+        say("no such instance is registered; see `tkv service register --help`")
 
 
 def _age(since: datetime | None, now: datetime) -> str:

@@ -172,6 +172,8 @@ async def render_command(
         sys.stdout.buffer.write(await _render(channel, template, Reading(channel), set()))
         return
     path = Path(os.path.realpath(output))  # a symbolic link stays one
+    if Path(output).suffix in (".j2", ".jinja", ".jinja2"):
+        raise CommandError(f"{output} looks like a template, which is the first argument", Status.BAD_ARGUMENTS)
     if path == template.resolve() or (os.path.lexists(path) and not path.is_file()):
         raise CommandError(f"{output} cannot be replaced; name another file, or -", Status.BAD_ARGUMENTS)
     if not os.access(path.parent, os.W_OK):

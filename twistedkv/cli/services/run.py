@@ -59,7 +59,9 @@ def variables_of(pairs: Mapping[bytes, bytes], prefix: bytes, allowed: Sequence[
         name = re.sub(rb"[/. -]", b"_", key.removeprefix(prefix).lstrip(b"/")).upper().decode("latin-1")
         shown = printable(key)
         if not re.fullmatch(r"[A-Z_][A-Z0-9_]*", name):
-            raise CommandError(f"the key {shown} cannot be the name of a variable")
+            raise CommandError(
+                f"the key {shown} cannot be a variable, which has letters, digits and _, and begins with no digit"
+            )
         if _PROTECTED.fullmatch(name) and name not in allowed:
             raise CommandError(
                 f"the key {shown} would set {name}, which controls the program; allow it with --allow={name}"

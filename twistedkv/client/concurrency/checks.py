@@ -118,7 +118,8 @@ class Check:
         ) as run:
             with suppress(subprocess.TimeoutExpired):
                 if run.wait(self.timeout_s):
-                    raise OSError(f"exit status {run.returncode}")
+                    advice = "; there is no such command, and a URL begins with http:// or tcp://"
+                    raise OSError(f"exit status {run.returncode}{advice * (run.returncode == 127)}")
                 return True
             os.killpg(run.pid, signal.SIGKILL)
         raise TimeoutError

@@ -36,6 +36,8 @@ def granted_id(lease: GrantedLease | None) -> int:
     """
     if lease is None:
         return 0
+    if isinstance(lease, int | float):
+        raise TypeError("this argument is a lease; pass seconds as ttl_s")
     if not lease.id:
         raise ValueError("the lease has not been granted; use it in a `with` block, or call its grant() first")
     return lease.id

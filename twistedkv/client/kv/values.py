@@ -51,7 +51,13 @@ def as_text(key: str | bytes) -> str:
 def on_json(key: str | bytes, function: Callable[[T], T], default: T) -> Callable[[bytes | None], bytes]:
     """Make a function for JSON work on stored values. Each call gets its own copy of the default, and may change it."""
     missing = to_json(default)
-    return lambda value: to_json(function(decoded(key, missing if value is None else value, json.loads)))
+
+    def change(value: bytes | None) -> bytes:
+        if (changed := function(decoded(key, missing if value is None else value, json.loads))) is None:
+            raise TypeError("the function has returned None instead of the new value; use put_json to write null")
+        return to_json(changed)
+
+    return change
 
 
 async def put_expiring(channel: Channel, request: PutRequest, ttl_s: int) -> PutResponse:

@@ -374,6 +374,7 @@ class _ServerLink:
             result = Failure(ConnectError.of(self.endpoint, error, channel.setting_names))
             _log.debug("cannot connect to {error}", error=result.value)
         waiting_calls, self._waiting = self._waiting, []
+        self._attempt = None  # a call that begins in a callback below would otherwise wait for this attempt for ever
         for waiting in waiting_calls:
             waiting.callback(result)
 

@@ -83,6 +83,20 @@ class FailoverTests(ChannelCase):
         self.successResultOf(self.put(channel))
         self.assertEqual(self.cluster.accepted, [3])
 
+    def test_call_directly_after_a_failed_one(self) -> None:
+        """A call that begins while a failed attempt to connect is reported makes an attempt of its own."""
+        self.cluster.down.add(1)
+        channel = self.channel(1)
+
+        def again(_: object) -> Deferred[object]:
+            self.cluster.down.clear()
+            return Deferred.fromCoroutine(channel.unary(RANGE, GET_K))
+
+        call = self.get(channel).addErrback(again)
+        for _ in range(50):
+            self.cluster.advance(0.1)
+        self.successResultOf(call)
+
     def test_waits_for_a_server(self) -> None:
         """If all servers are down, the call waits for a short time until one is back."""
         self.cluster.down |= {1, 2}
