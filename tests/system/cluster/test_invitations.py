@@ -262,6 +262,7 @@ class ClientTests(_Case):
     def test_login(self) -> None:
         """A token in an argument, a file or a variable leaves a profile whose certificate names its user."""
         self.found("--audit-log=audit", "--log-level=debug")
+        self.admin("user", "add", "root:secret")
         lines = {name: self.admin("user", "invite", name) for name in ("root", "ann", "bob")}
         (self.directory / "line").write_text(lines["ann"], "utf-16")
         ended = self.attempt("--debug", *lines["root"].split()[1:])
