@@ -7,7 +7,9 @@ sources.
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Iterable, Mapping
+from importlib.util import find_spec
 from pathlib import Path
 from ssl import TLSVersion
 from typing import Any, Final, NoReturn
@@ -259,6 +261,11 @@ class _Checks:
             self._fail("compact-hash-check-time", "must be above 0")
         if config.backup_every_s < 1:
             self._fail("backup-every", "must be at least 1s")
+        if "://" in config.backup_dir:
+            if not re.fullmatch(r"s3://[\w.-]+(/.*)?", config.backup_dir):
+                self._fail("backup-dir", "must be a directory or s3://BUCKET/PREFIX")
+            if find_spec("boto3") is None:
+                self._fail("backup-dir", "needs boto3 for a bucket; install it with: pip install 'twistedkv[s3]'")
         self._exclude("initial-cluster", "discovery-srv", "discovery-token")
         self._require_both("discovery-token", "discovery-endpoints")
         if config.discovery_srv_name and not config.discovery_srv:

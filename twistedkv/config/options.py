@@ -514,8 +514,9 @@ class Config:
     )
     backup_dir: str = _backups(
         types.PATH,
-        "Path to an existing directory for automatic backups, preferably on another machine. You can set this option "
-        "on all members: members that share a directory write only one backup per interval between them.",
+        "Path to an existing directory for automatic backups, preferably on another machine, or s3://BUCKET/PREFIX. "
+        "Between backups, the changes go there every 10s. You can set this option on all members: members that share "
+        "a directory write only one backup per interval between them.",
     )
     backup_every_s: float = _backups(
         types.DURATION,
@@ -523,9 +524,10 @@ class Config:
         "midnight UTC.",
         default="1h",
     )
-    backup_keep: int = _backups(
-        types.integer("N", "backups", 1, 10**6),
-        "Number of backups to keep in --backup-dir. Older backups are deleted after each backup.",
+    backup_keep: types.Retention = _backups(
+        types.BACKUP_KEEP,
+        "Number of backups to keep in --backup-dir. A list such as 24,48h,7d,4w also keeps the last backup of each of "
+        "48 hours, 7 days and 4 weeks. Older backups are deleted after each backup.",
         default="24",
     )
     force_new_cluster: bool = _unsafe(

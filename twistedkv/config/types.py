@@ -65,6 +65,24 @@ class ValueType(Generic[T]):
     is_secret: bool = False  # error messages do not repeat the value
 
 
+class Retention(NamedTuple):
+    """Which backups are kept: the newest ones, and the last one of so many hours, days and weeks."""
+
+    newest: int = 1
+    hours: int = 0
+    days: int = 0
+    weeks: int = 0
+
+
+def parse_backup_keep(text: str) -> Retention:
+    """Parse a list such as ``24`` or ``12,48h,7d,4w``."""
+    found = [re.fullmatch(r"0*([1-9][0-9]{0,6})([hdw]?)", each.strip()) for each in text.split(",")]
+    counts = {each[2]: int(each[1]) for each in found if each}
+    if len(counts) != len(found):
+        raise ValueError
+    return Retention(counts.get("", 1), *(counts.get(unit, 0) for unit in "hdw"))
+
+
 class Rotation(NamedTuple):
     """When a log file is rotated automatically."""
 
@@ -202,6 +220,7 @@ DOMAIN = ValueType("DOMAIN", "a domain such as example.com", parse_domain)
 SRV_NAME = ValueType("NAME", "letters, digits and dashes", matching(r"[A-Za-z0-9_-]{0,32}"))
 ROTATION = ValueType("JSON", 'settings such as {"maxsize": 100, "maxbackups": 3}', parse_rotation)
 PATH = ValueType("PATH", "a path", str)
+BACKUP_KEEP = ValueType("N,...", "a number of backups, or a list such as 24,7d,4w", parse_backup_keep)
 ADDRESS = ValueType("HOST", "an IP address or a host name, such as 10.0.0.1", parse_address)
 INVITATION = ValueType("TOKEN|PATH", "a token", lambda text: Token.read(text) if text else None, is_secret=True)
 PATHS = ValueType("PATH,...", "comma-separated paths", parse_names)

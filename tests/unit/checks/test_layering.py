@@ -18,7 +18,7 @@ ORDER = {
     "twistedkv.storage": "backend interfaces paging previous mvcc wal sql postgresql",
     "twistedkv.client": "methods awaitable transport finding kv concurrency",
     "twistedkv.server": "ids repeatederror waiters metrics auth integrity versions watch persistence bootstrap "
-    "etcdfiles snapshot core parts peersite member builder membership lease tasks",
+    "etcdfiles snapshot backup core parts peersite member builder membership lease tasks",
 }
 PURE = "errors slices gocompat pb raft state storage.mvcc protocols.http protocols.http1 protocols.http2 protocols.grpc"
 _IMPURE = {"twisted", "sqlalchemy", "ssl", "OpenSSL", "os", "time", "socket", "threading", "random"}

@@ -51,6 +51,7 @@ from twistedkv.server.persistence.worker import StorageWorker
 from twistedkv.server.tasks.background import BackgroundTasks, peer_site
 from twistedkv.server.tasks.backup import AutoBackup
 from twistedkv.server.tasks.collector import MemberMetrics
+from twistedkv.server.tasks.shipping import Shipper
 from twistedkv.state.cluster.versions import WAL_VERSION
 from twistedkv.turns import Slicer
 
@@ -174,6 +175,10 @@ async def start_member(
     if config.audit_log:
         tree.add("audit-log", audit_log := AuditLogService(config.audit_log))
         audit = Audit(metrics, applier, audit_log.write, wall_time)
+    backup = AutoBackup(member, StorageWorker(reactor)) if config.backup_dir else None
+    if backup is not None:  # before the ports, so that it stops after the last write
+        tree.add("shipping", shipper := Shipper(member, StorageWorker(reactor), backup.check_changes))
+        metrics.include(shipper)
     clients = ClientPortsService(
         member,
         reactor,
@@ -186,8 +191,8 @@ async def start_member(
     )
     tree.add("client-ports", clients)
     tree.add("leadership", LeadershipService(member))  # after the ports, so that clients are served during a transfer
-    if config.backup_dir:
-        tree.add("backup", backup := AutoBackup(member, StorageWorker(reactor)))
+    if backup is not None:
+        tree.add("backup", backup)
         metrics.include(backup)
     await tree.start_children()
     await storage.worker.run(record_storage, config.data_dir, config.storage)  # not if the first start fails

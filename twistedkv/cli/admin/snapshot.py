@@ -1,4 +1,4 @@
-"""``snapshot``, ``hashkv`` and ``migrate``. All except ``snapshot save`` work on files.
+"""``snapshot``, ``hashkv`` and ``migrate``. All except ``snapshot save`` work on files or buckets.
 
 Sources: etcd ``etcdctl/ctlv3/command/snapshot_command.go``, ``etcdutl/etcdutl/{snapshot,hashkv}_command.go``.
 """
@@ -6,8 +6,9 @@ Sources: etcd ``etcdctl/ctlv3/command/snapshot_command.go``, ``etcdutl/etcdutl/{
 from __future__ import annotations
 
 import sys
+import tempfile
 from collections.abc import Iterator
-from contextlib import contextmanager, nullcontext
+from contextlib import ExitStack, contextmanager, nullcontext
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO
@@ -26,13 +27,17 @@ from twistedkv.cli.files import STREAM, is_device, open_output
 from twistedkv.cli.output import Unquoted, show, write_lines
 from twistedkv.cli.session import run_connected
 from twistedkv.cli.terminal import progress
+from twistedkv.config.types import BACKUP_KEEP, Retention
 from twistedkv.errors import KVError
 from twistedkv.gocompat.sizes import size_text
 
 if TYPE_CHECKING:
     from twistedkv.client.transport.channel import Channel
     from twistedkv.client.transport.endpoints import Endpoint
-    from twistedkv.server.snapshot.backupdir import Backup, BackupDirectory
+    from twistedkv.pb.rpc_pb2 import ResponseHeader
+    from twistedkv.server.backup.replay import Rebuilt
+
+_BUCKET = "s3://"
 
 _skip_hash_check_option = click.option(
     "--skip-hash-check", is_flag=True, help="Accept a file without a checksum, such as etcd's database."
@@ -41,37 +46,36 @@ _skip_hash_check_option = click.option(
 
 @click.group(cls=Group)
 def snapshot() -> None:
-    """Save, inspect and restore snapshots."""
+    """Save, list, inspect and restore snapshots."""
 
 
 @snapshot.command(example="snapshot save /backups --keep 24")
 @exact_arguments("FILE", "snapshot save expects one argument <filename>")
 @click.option(
     "--keep",
-    metavar="N",
-    type=click.IntRange(1),
-    help="Treat FILE as a directory: add a backup, and keep the newest N.",
+    metavar="N,…",
+    callback=lambda context, parameter, text: text if text is None else _retention(text),
+    help="Treat FILE as a directory: add a backup, and keep the newest N. 24,7d,4w also keeps days and weeks.",
 )
-def save(file: str, keep: int | None) -> None:
-    """Save the data of a server to FILE, or to standard output if FILE is "-".
+def save(file: str, keep: Retention | None) -> None:
+    """Save the data of a server to FILE, to s3://BUCKET/PREFIX, or to standard output if FILE is "-".
 
     FILE appears only when the snapshot is complete. With several --endpoints, saves the data of the most up-to-date
     server.
     """
     if file == STREAM and sys.stdout.isatty():
         raise CommandError("a snapshot is binary data; write it to a file or a pipe", Status.BAD_ARGUMENTS)
-    if keep is not None and not Path(file).is_dir():
+    if keep is not None and not _is_place(file):
         raise CommandError(f"--keep requires a directory, and {file} is none", Status.BAD_ARGUMENTS)
     if keep is None and file != STREAM and Path(file).is_dir():
         advice = f"add --keep N to keep the newest N backups there, or name a file, such as {Path(file) / 'backup.db'}"
         raise CommandError(f"{file} is a directory", Status.INTERRUPTED, hint=advice)  # etcdctl's status
     try:
-        if keep is None:
-            with open_output(file) as output:
-                version = run_connected(lambda channel: _save_newest(channel, output))
-        else:
-            directory, backup, version = run_connected(lambda channel: _save_to_directory(channel, Path(file)))
-            file = str(backup.path)
+        if keep is not None or file.startswith(_BUCKET):
+            _save_to_place(file, keep)
+            return
+        with open_output(file) as output:
+            version = run_connected(lambda channel: _save_newest(channel, output))
     except BrokenPipeError:  # the reader of standard output has exited
         raise
     except OSError as error:
@@ -82,12 +86,23 @@ def save(file: str, keep: int | None) -> None:
     except KVError as error:
         raise CommandError(error.text, Status.INTERRUPTED) from error
     if file != STREAM and not is_device(Path(file)):  # /dev/stdout must contain only the data
-        write_lines([f"Snapshot saved at {file}", *([f"Server version {version}"] if version else ())])
-    if keep is not None:
-        try:
-            directory.prune(backup, keep)
-        except OSError as error:
-            raise CommandError(f"the snapshot was saved, but cleaning up failed ({file_error(error)})") from error
+        _show_saved(file, version)
+
+
+def _retention(text: str) -> Retention:
+    try:
+        return BACKUP_KEEP.parse(text)
+    except ValueError:
+        raise click.BadParameter(f"expected {BACKUP_KEEP.expected}") from None
+
+
+def _is_place(name: str) -> bool:
+    """Whether this names a directory or a prefix in a bucket, and not a single snapshot."""
+    return not name.endswith((".db", ".gz")) if name.startswith(_BUCKET) else name != STREAM and Path(name).is_dir()
+
+
+def _show_saved(name: str, version: str) -> None:
+    write_lines([f"Snapshot saved at {name}", *([f"Server version {version}"] if version else ())])
 
 
 async def _save_newest(channel: Channel, file: BinaryIO) -> str:
@@ -96,23 +111,40 @@ async def _save_newest(channel: Channel, file: BinaryIO) -> str:
         return await _download(server, file)
 
 
-async def _save_to_directory(channel: Channel, directory: Path) -> tuple[BackupDirectory, Backup, str]:
-    """Like :func:`_save_newest`, but to a new file with the name of an automatic backup."""
+def _save_to_place(where: str, keep: Retention | None) -> None:
+    """Add a snapshot with the name of an automatic backup to a place, or save it as one object of a bucket."""
     from twistedkv.admin.servers import get_status
-    from twistedkv.server.etcdfiles.database import SnapshotDamagedError
-    from twistedkv.server.snapshot.backupdir import BackupDirectory
+    from twistedkv.server.backup.archive import Archive, Backup
+    from twistedkv.server.backup.place import BackupError, parts_of
+    from twistedkv.server.etcdfiles.saved import snapshot_status
+    from twistedkv.server.snapshot.load import open_etcd_file
 
-    async with channel.only(await _choose_server(channel)) as server:
-        header = (await get_status(server)).header
-        backups = BackupDirectory(directory, header.cluster_id, header.member_id)
+    async def download(channel: Channel) -> tuple[ResponseHeader, str]:
+        async with channel.only(await _choose_server(channel)) as server:
+            return (await get_status(server)).header, await _download(server, file)
+
+    folder, _, name = (where, "", "") if _is_place(where) else where.rpartition("/")
+    # The name has the series, which only the complete snapshot tells.
+    with tempfile.TemporaryFile(dir=None if where.startswith(_BUCKET) else where) as file:
+        taken_s = datetime.now(UTC).timestamp()
+        header, version = run_connected(download)
+        done_s = datetime.now(UTC).timestamp()
+        file.flush()
+        with file_errors(Status.INTERRUPTED), open_etcd_file(Path(f"/dev/fd/{file.fileno()}")) as saved:
+            archive = Archive(folder)
+            revision = max(snapshot_status(saved, lambda done, total: None).revision, saved.compacted, 1)
+            backup = Backup(taken_s, revision, name, f"{header.member_id:x}", f"{header.cluster_id:x}", saved.series)
+            file.seek(0)
+            if name:
+                archive.write(name, parts_of(file))
+            else:
+                backup = archive.add(backup, parts_of(file), saved.index, done_s)
+    _show_saved(f"{archive.place}/{backup.name}", version)
+    if keep is not None:
         try:
-            with backups.create(datetime.now(UTC).timestamp(), header.revision) as file:
-                version = await _download(server, file)
-                return backups, backups.complete(file), version
-        except SnapshotDamagedError as error:
-            raise CommandError(
-                f"{directory} returns other data than was written: {error}", Status.INTERRUPTED
-            ) from error
+            archive.prune(backup, keep)
+        except BackupError as error:
+            raise CommandError(f"the snapshot was saved, but cleaning up failed ({error})") from error
 
 
 async def _choose_server(channel: Channel) -> Endpoint:
@@ -144,12 +176,40 @@ async def _download(server: Channel, file: BinaryIO) -> str:
     return version
 
 
+@snapshot.command("list", example="snapshot list s3://backups/kv -w table")
+@exact_arguments("PLACE", "snapshot list requires a directory or s3://BUCKET/PREFIX")
+@ignored_timeout_option
+def list_spans(place: str) -> None:
+    """Show the spans of time that can be restored from a directory or a bucket.
+
+    Any moment within a span can be restored. A restored cluster begins a new series.
+    """
+    from twistedkv.server.backup.archive import Archive
+    from twistedkv.server.backup.spans import spans_of
+
+    with file_errors():
+        spans = spans_of(Archive(place))
+    rows, values = [], []
+    for span in spans:
+        rows.append([span.series, str(span.start), str(span.end), str(len(span.snapshots) or "none: follows a gap")])
+        ends = {
+            name: {"timeMs": moment.time_ms, "revision": moment.revision, "index": moment.last}
+            for name, moment in (("from", span.start), ("to", span.end))
+        }
+        values.append({"series": span.series, **ends, "snapshots": [backup.name for _, backup in span.snapshots]})
+    lines = ["series {}: {} to {}, snapshots: {}".format(*row) for row in rows]
+    show(None, lines, values, table=(("series", "from", "to", "snapshots"), rows))
+
+
 @snapshot.command("status", example="snapshot status backup.db -w table")
 @exact_arguments("FILE", "snapshot status requires exactly one argument")
 @_skip_hash_check_option
 @ignored_timeout_option
 def snapshot_status(file: str, skip_hash_check: bool) -> None:
-    """Verify that a snapshot can be restored, and show its hash, revision, number of keys, size and version."""
+    """Verify that a snapshot can be restored, and show its hash, revision, number of keys, size and version.
+
+    If FILE is a directory or s3://BUCKET/PREFIX, this checks the newest snapshot there.
+    """
     from twistedkv.server.etcdfiles.saved import snapshot_status, verify_checksum
     from twistedkv.server.snapshot.load import open_etcd_file
     from twistedkv.server.snapshot.restore import try_restore
@@ -171,6 +231,10 @@ def snapshot_status(file: str, skip_hash_check: bool) -> None:
 
 @snapshot.command(example="snapshot restore backup.db --data-dir data --bump-revision 1000000000 --mark-compacted")
 @exact_arguments("FILE", "snapshot restore requires exactly one argument")
+@click.option("--at", metavar="TIME", help='Restore this moment, such as "10 minutes ago" or 2026-12-17T14:00.')
+@click.option("--rev", metavar="REVISION", type=click.IntRange(1), help="Restore the moment of this revision.")
+@click.option("--index", metavar="N", type=click.IntRange(1), help="Restore the moment of this entry of the log.")
+@click.option("--series", metavar="ID", default="", help="Restore this series, if there are several.")
 @click.option("--data-dir", metavar="DIR", default="", help="Data directory to create.  [default: NAME.twistedkv]")
 @click.option("--wal-dir", metavar="DIR", help="Directory for the write-ahead log. [default: the data directory]")
 @storage_option
@@ -188,6 +252,10 @@ def snapshot_status(file: str, skip_hash_check: bool) -> None:
 @ignored_timeout_option
 def restore(
     file: str,
+    at: str | None,
+    rev: int | None,
+    index: int | None,
+    series: str,
     wal_dir: str | None,
     log_in_storage: bool,
     skip_hash_check: bool,
@@ -201,29 +269,69 @@ def restore(
     Run this command for each member with the same FILE, and then start the members with the same options. Restores
     keys, their history, leases, users and v2 keys. FILE may be compressed. If clients cache or watch keys, use
     --bump-revision to raise the revision above any that the clients have seen.
+
+    If FILE is a directory with backups or s3://BUCKET/PREFIX, this restores the newest moment, or the one that you
+    choose. It prints the options that restore the same moment for the other members.
     """
     if mark_compacted != bool(bump_revision):
         raise CommandError("--mark-compacted required if --bump-revision > 0", Status.BAD_ARGUMENTS)
+    if sum(each is not None for each in (at, rev, index)) > 1:
+        raise CommandError("use only one of --at, --rev and --index", Status.BAD_ARGUMENTS)
+    if (at is not None or rev or index or series) and not _is_place(file):
+        text = f"--at, --rev, --index and --series require a directory or s3://BUCKET/PREFIX, and {file} is none"
+        raise CommandError(text, Status.BAD_ARGUMENTS)
     from twistedkv.app.data.offline import restore_member
     from twistedkv.config.load import load_config
+    from twistedkv.server.backup.archive import Archive
+    from twistedkv.server.backup.replay import rebuilt
+    from twistedkv.server.backup.spans import Target
     from twistedkv.storage.wal.files import WAL
 
     options = {name.replace("_", "-"): value for name, value in flags.items() if value}
     options |= {"allow-plaintext": "true", "log-in-storage": str(log_in_storage)}
-    with file_errors(), snapshot_input(file) as path, progress("Restoring") as report:
+    target, found = Target(None if at is None else _time_ms(at), rev, index), None
+    with file_errors(), ExitStack() as opened:
         config = load_config(options, {})
+        if _is_place(file):
+            with progress("Replaying") as report:
+                found = opened.enter_context(rebuilt(Archive(file), target, series, config, report))
+            # Members that were restored to different moments get different cluster IDs, and so refuse each other.
+            token = f"{config.initial_cluster_token}-{found.series}-{found.moment.last or found.moment.time_ms}"
+            config = load_config(options | {"initial-cluster-token": token}, {})
+        path = found.path if found else opened.enter_context(snapshot_input(file))
+        report = opened.enter_context(progress("Restoring"))
         restore_member(
             config,
             path,
             Path(wal_dir) if wal_dir else None,
-            check_hash=not skip_hash_check,
+            check_hash=not (skip_hash_check or found),
             bump_revision=bump_revision,
             progress=report,
         )
     start = "" if WAL.exists(config.wal_directory) else f"; start the member with --wal-dir={wal_dir}"
     if log_in_storage:
         start = "; start the member with --log-in-storage"
-    click.echo(f"Restored {Path(file)} to {config.data_dir}{start}", err=True)
+    click.echo(f"Restored {file if file.startswith(_BUCKET) else Path(file)} to {config.data_dir}{start}", err=True)
+    if found:
+        _show_moment(found)
+
+
+def _time_ms(text: str) -> int:
+    from twistedkv.cli.keyspace.timeparse import parse_time
+
+    try:
+        return int(parse_time(text, datetime.now(UTC)).timestamp() * 1000)
+    except ValueError as error:
+        raise CommandError(f"--at: {error}", Status.BAD_ARGUMENTS) from None
+
+
+def _show_moment(found: Rebuilt) -> None:
+    moment = found.moment
+    same = f"--index {moment.last}" if moment.last else f"--rev {moment.revision}"
+    click.echo(f"The data is as of {moment}. For other members, use: --series {found.series} {same}", err=True)
+    if found.is_vague:
+        text = "The next changes were shipped after a restart, without their exact times; --rev can restore them."
+        click.echo(text, err=True)
 
 
 @click.command(cls=Command, example="hashkv backup.db")
@@ -263,9 +371,22 @@ def _show_row(*columns: tuple[str, str, str, object, str]) -> None:
 
 @contextmanager
 def snapshot_input(name: str) -> Iterator[Path]:
-    """The path of the plain snapshot in a file or, for ``-``, in standard input."""
+    """The path of the plain snapshot in a file, an object, standard input (``-``), or of the newest one in a place."""
+    from twistedkv.server.backup.archive import Archive
+    from twistedkv.server.backup.replay import fetched
     from twistedkv.server.etcdfiles.packed import unpacked
 
+    if _is_place(name) or name.startswith(_BUCKET):
+        folder, _, newest = (name, "", "") if _is_place(name) else name.rpartition("/")
+        archive = Archive(folder)
+        if not newest:
+            if not (backups := archive.backups()):
+                raise CommandError(f"{archive.place} has no snapshot")
+            newest = backups[-1].name
+            click.echo(f"Reading {archive.place}/{newest}", err=True)
+        with fetched(archive, newest, lambda done, total: None) as path, _database_errors(path):
+            yield path
+        return
     opened = nullcontext(sys.stdin.buffer) if name == STREAM else open(name, "rb")  # noqa: SIM115 - closed below
     with opened as file, unpacked(file, "the input" if name == STREAM else name) as path, _database_errors(path):
         yield path
@@ -291,10 +412,11 @@ def _database_errors(path: Path) -> Iterator[None]:
 
 
 @contextmanager
-def file_errors() -> Iterator[None]:
+def file_errors(status: Status = Status.ERROR) -> Iterator[None]:
     """Turn errors of files and databases into a CommandError."""
     from twistedkv.app.data.directory import DataDirectoryError
     from twistedkv.config.sources import ConfigError
+    from twistedkv.server.backup.place import BackupError
     from twistedkv.server.bootstrap.founding import BootstrapError
     from twistedkv.server.etcdfiles.database import SnapshotDamagedError
     from twistedkv.storage.backend import BackendError
@@ -303,6 +425,8 @@ def file_errors() -> Iterator[None]:
     try:
         yield
     except OSError as error:
-        raise CommandError(file_error(error)) from error
+        raise CommandError(file_error(error), status) from error
+    except BackupError as error:
+        raise CommandError(str(error), status) from error
     except (BackendError, BootstrapError, ConfigError, DataDirectoryError, SnapshotDamagedError, WALError) as error:
-        raise CommandError(str(error)) from error
+        raise CommandError(str(error), status) from error

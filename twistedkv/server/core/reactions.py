@@ -63,6 +63,8 @@ class Reactions:
     def __post_init__(self) -> None:
         # Called after each change of leader, role or members, and when the WAL becomes unavailable or available again.
         self.leader_changes: list[Callable[[], None]] = []
+        # Called after each applied batch, while its entries are still in the log.
+        self.batch_observers: list[Callable[[], None]] = []
         self._was_unavailable = False
         self._is_emptying = False
         self._ticked_s = self.clock.seconds()
@@ -229,4 +231,6 @@ class Reactions:
                 reads.serve_all()
             else:
                 reads.applied(applied)
+        for observe in self.batch_observers:
+            observe()
         self.wal_compactor.check(applied, applier.describe)

@@ -80,6 +80,7 @@ OWN: Final = "twistedkv"
   ignored.
 - ``series``: see :mod:`twistedkv.state.cluster.levels`; may be empty.
 - ``checked``: empty; says that the writer has found all rows consistent. Only in a snapshot for a member.
+- ``version``: the cluster version, if the bucket ``cluster`` lacks it for the sake of etcd 3.5. Only in a backup.
 - ``v2_index``: the index of the v2 store, in 8 bytes. Only in a backup.
 """
 V2_NODES: Final = "twistedkv_v2"
@@ -157,6 +158,11 @@ class EtcdFile:
         """The cluster version; empty if it was not decided yet."""
         versions = [value for key, value in self.items("cluster") if key == CLUSTER_VERSION]
         return _parsed("cluster", CLUSTER_VERSION, bytes.decode, versions[0]) if versions else ""
+
+    @property
+    def original_version(self) -> str:
+        """Like :attr:`cluster_version`, but also if a backup hides the version from etcd."""
+        return self._own().get(b"version", b"").decode("latin-1") or self.cluster_version
 
     @property
     def series(self) -> str:

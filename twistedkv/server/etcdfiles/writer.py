@@ -73,6 +73,7 @@ class StateCopy:
         self.v2_store = b""  # the v2 store as JSON; only in a copy for a member
         self.v2_cluster = b""  # the same without clients' keys, for members without the v2 API
         self.revision = 0
+        self.series = ""
         self._file: IO[bytes] = tempfile.TemporaryFile(buffering=_BUFFER_BYTES, dir=directory)  # noqa: SIM115
         self._writer = BoltWriter(self._file.write)
         self._installed: bytes | None = None  # META_INSTALLED at the start; if it changes, the state was replaced
@@ -101,15 +102,16 @@ class StateCopy:
         except ValueError as error:
             raise BackendError(f"the database is damaged: {error}") from error
         self.revision = int(meta.get(META_REVISION, b"1"))
+        self.series = meta.get(META_SERIES, b"").decode("latin-1")
         self._installed = meta.get(META_INSTALLED)
         records[Bucket.AUTH].setdefault(_AUTH_REVISION, _FIRST_AUTH_REVISION)
         marks = _etcd_meta(meta, self.meta)
+        own = {b"place": marks[b"consistent_index"] + marks[b"term"], b"series": meta.get(META_SERIES, b"")}
         if (major_minor(version) or (0, 0)) >= _STORAGE_VERSION_SINCE:
             if self._for_member:
                 marks[b"storageVersion"] = version.encode()
             else:
-                del records[Bucket.CLUSTER][CLUSTER_VERSION]
-        own = {b"place": marks[b"consistent_index"] + marks[b"term"], b"series": meta.get(META_SERIES, b"")}
+                own[b"version"] = records[Bucket.CLUSTER].pop(CLUSTER_VERSION)
         buckets = {name: records[bucket] for name, bucket in _BUCKETS.items()} | {"meta": marks}
         if self._for_member:
             self.v2_store = encode(directory, now_ns)

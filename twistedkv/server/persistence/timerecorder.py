@@ -48,14 +48,18 @@ class TimeRecorder:
         """Record that the store has reached ``revision``. Called after each batch of applied entries."""
         if revision <= self._revision:
             return
-        now_s = self._wall_s()
-        # The first entry of a new term, which follows the replayed ones, is applied together with them.
-        if self._wal_written_s and applied_index <= self._wal_end + 1:
-            now_s = min(now_s, self._wal_written_s)
+        now_s, _ = self.time_of(applied_index)
         if int(now_s) > self._second:
             self._second = int(now_s)
             self._times.append(RevisionTime(self._revision + 1, self._second))
         self._revision = revision
+
+    def time_of(self, applied_index: int) -> tuple[float, bool]:
+        """When an entry that was just applied counts as made, and whether it was replayed from the WAL."""
+        # The first entry of a new term, which follows the replayed ones, is applied together with them.
+        if self._wal_written_s and applied_index <= self._wal_end + 1:
+            return min(self._wall_s(), self._wal_written_s), True
+        return self._wall_s(), False
 
     def take(self) -> list[RevisionTime]:
         """Return the times since the last call."""

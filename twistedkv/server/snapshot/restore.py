@@ -60,7 +60,7 @@ def try_restore(file: EtcdFile, progress: OnProgress) -> None:
         SnapshotDamagedError: a restore would reject it.
     """
     _, cluster = begin_anew(Founding(0, 0, (), HardState(), {}), file, 0)
-    for _batch in _observed(file.batches(cluster, {}), file.size_bytes, progress):
+    for _batch in observed(file.batches(cluster, {}), file.size_bytes, progress):
         pass
 
 
@@ -90,7 +90,7 @@ def write_member(
     """
     founding = founding._replace(history=new_history())
     marks = owner_records(founding.member_id, founding.cluster_id, founding.history) | {META_ORIGIN: origin}
-    backend.replace(_observed(file.batches(cluster, marks, bump_revision), file.size_bytes, progress))
+    backend.replace(observed(file.batches(cluster, marks, bump_revision), file.size_bytes, progress))
     try:
         backend.sync()
         create_wal(wal, founding, cluster.meta)
@@ -99,7 +99,8 @@ def write_member(
         raise
 
 
-def _observed(batches: Iterator[Batch], total: int, progress: OnProgress) -> Iterator[Batch]:
+def observed(batches: Iterator[Batch], total: int, progress: OnProgress) -> Iterator[Batch]:
+    """The batches of a file with ``total`` bytes; reports the progress after each."""
     done = 0
     for batch in batches:
         yield batch

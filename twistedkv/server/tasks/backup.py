@@ -4,7 +4,7 @@ Time is divided into intervals, such as the hours of a day, and each directory g
 members may have the same options. They take turns, the leader last, and a member writes a backup only if the directory
 has none for the current interval. So members that share a directory write one backup together, whichever of them is
 down or cannot reach it, and members with directories of their own write one each. Only backups of the cluster's own
-series count; see :mod:`twistedkv.server.snapshot.backupdir`.
+series count; see :mod:`twistedkv.server.backup.archive`. A bucket is treated like a directory.
 
 The state is first copied to a temporary file in the data directory, like a snapshot for a client. Another thread then
 copies that to the backup directory. So a slow or hanging file system there neither delays the member nor keeps it from
@@ -18,7 +18,7 @@ import hashlib
 import os
 import shutil
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -29,12 +29,13 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from twistedkv.errors import KVError
-from twistedkv.server.etcdfiles.database import SnapshotDamagedError
+from twistedkv.server.backup.archive import Archive, Backup
+from twistedkv.server.backup.place import PART_BYTES, BackupError, Directory, explained
+from twistedkv.server.backup.spans import spans_of
 from twistedkv.server.etcdfiles.writer import StateCopy, copy_state
 from twistedkv.server.member import Member
 from twistedkv.server.metrics.metrics import single
 from twistedkv.server.persistence.worker import StorageWorker
-from twistedkv.server.snapshot.backupdir import Backup, BackupDirectory
 from twistedkv.server.tasks.clusterversion import propose_level
 from twistedkv.server.tasks.periodic import PeriodicTask
 from twistedkv.storage.backend import BackendError
@@ -45,27 +46,13 @@ RETRIES_PER_INTERVAL: Final = 10
 MAX_RETRY_S: Final = 600.0
 HANGS_S: Final = 600.0  # a backup that takes longer is logged
 PAUSE_S: Final = 0.02  # between two steps of copying, which take about 10 ms each
-PART_BYTES: Final = 1 << 20  # written and synced at once; meanwhile, a sync of the log on the same disk has to wait
 
-_ADVICE: Final = {
-    errno.ENOENT: "create the directory, or mount its file system",
-    errno.ENOTDIR: "set --backup-dir to a directory",
-    errno.EACCES: "allow the member's user to write there",
-    errno.EPERM: "allow the member's user to write there",
-    errno.EROFS: "mount the file system writable; under systemd, add the directory to ReadWritePaths",
-    errno.ENOSPC: "free some space there; --backup-keep limits the number of backups",
-    errno.EDQUOT: "free some space there; --backup-keep limits the number of backups",
-}
 _OTHER_SERIES: Final = (
     "{directory} has {count} backups with this cluster ID from another cluster, from before a restore or from an "
-    "earlier release; this cluster deletes only its own, whose names end in -{series}.db"
+    "earlier release; this cluster deletes only its own, whose names have -{series}.db"
 )
 
 _log = Logger()
-
-
-class BackupError(Exception):
-    """A backup failed; the message says why and what to do. A repeated failure has the same message."""
 
 
 class AutoBackup(PeriodicTask, Collector):
@@ -83,7 +70,9 @@ class AutoBackup(PeriodicTask, Collector):
         self._proposer, self._reads, self._quota = requests.proposer, requests.reads, requests.quota
         self._clock, self._wall_s = member.reactor, member.host.wall_s
         self._worker = worker
-        self._directory = BackupDirectory(Path(config.backup_dir), cluster.cluster_id, cluster.member_id)
+        self._archive = Archive(config.backup_dir)
+        self._place = self._archive.place
+        self._doubts = 0  # calls of check_changes() that are not settled yet
         self._running_backup: Deferred[None] = succeed(None)  # the current or last call of _back_up_if_due()
         self._has_listed = False  # whether the directory could be read since the start
         self._started_s = self._began_s = 0.0  # the start of the member, and of the current backup
@@ -112,12 +101,19 @@ class AutoBackup(PeriodicTask, Collector):
         if not self._running_backup.called:
             if now_s - self._began_s > HANGS_S:
                 self._log_once(
-                    f"the automatic backup to {self._directory.path} has not finished after {HANGS_S / 60:.0f} min; if "
+                    f"the automatic backup to {self._place} has not finished after {HANGS_S / 60:.0f} min; if "
                     "its file does not grow, check that the file system responds"
                 )
         elif now_s >= self._retry_s:
             self._began_s = now_s
             self._running_backup = Deferred.fromCoroutine(self._back_up_if_due()).addErrback(self._unexpected)
+
+    def check_changes(self) -> None:
+        """Write a backup out of turn if the newest changes in the directory have no snapshot to start from."""
+        self._doubts += 1
+        self._retry_s = 0.0  # the directory works again
+        if self.running:
+            self.check()
 
     def collect(self) -> Iterator[Metric]:
         """The metrics; the time is that of the newest backup in the directory, whichever member wrote it."""
@@ -140,10 +136,12 @@ class AutoBackup(PeriodicTask, Collector):
             now_s = self._wall_s()
             self._newest, self._newest_bytes = await self._worker.run(self._find_newest, now_s, series)
             is_due = self._newest is None or self._newest.taken_s // self._every_s < now_s // self._every_s
-            if not is_due:
+            doubts = self._doubts
+            if (is_due and self._has_turn()) or (doubts and await self._worker.run(self._has_gap, series)):
+                await self._back_up()
+            elif not is_due:
                 self._logged.clear()
-            elif self._has_turn():
-                await self._back_up(series)
+            self._doubts -= doubts
         except (BackupError, BackendError) as error:
             self._failed(str(error))
         except KVError as error:
@@ -166,7 +164,7 @@ class AutoBackup(PeriodicTask, Collector):
         elapsed_s = min(self._wall_s() % self._every_s, self._clock.seconds() - self._started_s)
         return elapsed_s >= self._every_s * before / (2 * len(members))
 
-    async def _back_up(self, series: str) -> None:
+    async def _back_up(self) -> None:
         data_dir = self._config.data_dir
         began_s = self._clock.seconds()
         await self._reads.until_readable()  # a follower may be behind
@@ -176,20 +174,20 @@ class AutoBackup(PeriodicTask, Collector):
                 await self._worker.run(self._prune, self._newest)
         await self._worker.run(self._check_space, data_dir, self._quota.size.total)
         taken_s = self._wall_s()
-        with _explained(data_dir):
+        with explained(data_dir):
             copy = await copy_state(self._state, data_dir, lambda: bool(self.running), pause_s=PAUSE_S)
         if copy is None:
             return
         try:
-            backup = await self._worker.run(self._write, copy, taken_s, series)
+            backup, size = await self._worker.run(self._write, copy, taken_s, self._wall_s())
         finally:
             copy.discard(self._state.database)
-        self._newest, self._newest_bytes = backup, copy.size_bytes + hashlib.sha256().digest_size
+        self._newest, self._newest_bytes = backup, size
         self._took_s = self._clock.seconds() - began_s
         _log.info(
             "wrote a backup of revision {revision} to {path}, {size} bytes",
             revision=copy.revision,
-            path=str(backup.path),
+            path=f"{self._place}/{backup.name}",
             size=self._newest_bytes,
         )
         try:
@@ -202,20 +200,23 @@ class AutoBackup(PeriodicTask, Collector):
 
     def _find_newest(self, now_s: float, series: str) -> tuple[Backup | None, int]:
         """Return the newest backup of the series, and its size."""
-        with _explained(self._directory.path):
-            backups = self._directory.backups()
-            own = [each for each in backups if each.series == series]
-            if not self._has_listed:
-                self._directory.delete_parts(series)
-                self._has_listed = True
-                if others := len(backups) - len(own):
-                    _log.info(_OTHER_SERIES, directory=str(self._directory.path), count=others, series=series)
-            for each in reversed(own):
-                # Those from later intervals were written while a clock was wrong.
-                if each.taken_s // self._every_s <= now_s // self._every_s:
-                    with suppress(FileNotFoundError):  # another member has just replaced it
-                        return each, each.path.stat().st_size
-            return None, 0
+        backups = [each for each in self._archive.backups() if each.cluster == f"{self._cluster.cluster_id:x}"]
+        own = [each for each in backups if each.series == series]
+        if not self._has_listed:
+            with suppress(BackupError):  # no reason to write no backups; pruning reports it when it is a day old
+                self._archive.delete_incomplete(f"{self._cluster.member_id:x}", series)
+            self._has_listed = True
+            if others := len(backups) - len(own):
+                _log.info(_OTHER_SERIES, directory=str(self._place), count=others, series=series)
+        for each in reversed(own):
+            # Those from later intervals were written while a clock was wrong.
+            is_past = each.taken_s // self._every_s <= now_s // self._every_s
+            if is_past and (size := self._place.size(each.name)) is not None:  # or another member has just replaced it
+                return each, size
+        return None, 0
+
+    def _has_gap(self, series: str) -> bool:
+        return any(not span.snapshots or not span.start.last for span in spans_of(self._archive, series)[-1:])
 
     def _check_space(self, data_dir: Path, size: int) -> None:
         """Fail before the temporary copy could fill the disk that the member needs for its log.
@@ -223,29 +224,33 @@ class AutoBackup(PeriodicTask, Collector):
         Args:
             size: of the database. The same number of bytes must stay free after the copy.
         """
-        with _explained(self._directory.path):
-            if shutil.disk_usage(self._directory.path).free < size:
-                raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
-            is_same_disk = self._directory.path.stat().st_dev == data_dir.stat().st_dev
-        with _explained(data_dir):
+        is_same_disk = False
+        if isinstance(self._place, Directory):
+            with explained(path := self._place.path):
+                if shutil.disk_usage(path).free < size:
+                    raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+                is_same_disk = path.stat().st_dev == data_dir.stat().st_dev
+        with explained(data_dir):
             if shutil.disk_usage(data_dir).free < size * (3 if is_same_disk else 2):
                 raise OSError(errno.ENOSPC, "not enough space for a temporary copy of the database")
 
-    def _write(self, copy: StateCopy, taken_s: float, series: str) -> Backup:
-        """Copy the state to the directory, and verify it."""
-        digest = hashlib.sha256()
-        with _explained(self._directory.path), self._directory.create(taken_s, copy.revision, series) as file:
-            while part := copy.read(PART_BYTES):
-                digest.update(part)
-                file.write(part)
-                file.flush()
-                os.fdatasync(file.fileno())
-            file.write(digest.digest())
-            return self._directory.complete(file)
+    def _write(self, copy: StateCopy, taken_s: float, done_s: float) -> tuple[Backup, int]:
+        """Copy the state to the directory. Returns the backup and its size."""
+
+        def parts() -> Iterator[bytes]:
+            digest = hashlib.sha256()
+            with explained(self._config.data_dir):
+                while part := copy.read(PART_BYTES):
+                    digest.update(part)
+                    yield part
+            yield digest.digest()
+
+        ids = f"{self._cluster.member_id:x}", f"{self._cluster.cluster_id:x}", copy.series
+        backup = self._archive.add(Backup(taken_s, copy.revision, "", *ids), parts(), copy.meta.index, done_s)
+        return backup, self._place.size(backup.name) or 0
 
     def _prune(self, newest: Backup) -> None:
-        with _explained(self._directory.path):
-            self._directory.prune(newest, self._config.backup_keep)
+        self._archive.prune(newest, self._config.backup_keep)
 
     # --- failures ---------------------------------------------------------------------------------------
 
@@ -263,15 +268,3 @@ class AutoBackup(PeriodicTask, Collector):
         if not failure.check(CancelledError):
             self._failures += 1
             _log.failure("unexpected error in an automatic backup", failure)
-
-
-@contextmanager
-def _explained(directory: Path) -> Iterator[None]:
-    """Turn errors of files in this directory into a BackupError."""
-    try:
-        yield
-    except SnapshotDamagedError as error:
-        raise BackupError(f"{directory} returns other data than was written; check the disk") from error
-    except OSError as error:
-        advice = _ADVICE.get(error.errno or 0, "check the file system")
-        raise BackupError(f"{directory}: {error.strerror or error}; {advice}") from error

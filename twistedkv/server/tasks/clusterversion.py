@@ -179,10 +179,10 @@ class ClusterVersion(PeriodicTask):
 
 
 async def propose_level(
-    applier: Applier, proposer: Proposer, level: int = FIRST_LEVEL, *, leading: bool = False
+    applier: Applier, proposer: Proposer, level: int = FIRST_LEVEL, *, leading: bool = False, series: str = ""
 ) -> None:
     """Propose the feature level, which is at least ``level``, and the series. Creates a series if there is none."""
-    request = level_entry(max(level, applier.feature_level), applier.series or secrets.token_hex(8))
+    request = level_entry(max(level, applier.feature_level), series or applier.series or secrets.token_hex(8))
     request.MergeFromString(header_of(applier.auth.member))
     await proposer.propose_request(request, leading=leading)
 

@@ -71,7 +71,7 @@ class AutoBackupTests(WiredCase):
         self.successResultOf(proposed)
 
     def files(self, directory: Path | None = None) -> list[str]:
-        return sorted(os.listdir(directory or self.shared))
+        return sorted(set(os.listdir(directory or self.shared)) - {"changes"})
 
     def writers(self) -> list[int]:
         """The members that have written the backups in the common directory."""

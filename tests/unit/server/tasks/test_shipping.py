@@ -1,0 +1,309 @@
+"""Members with a simulated clock ship their changes, and ``snapshot restore`` returns to any moment."""
+
+from __future__ import annotations
+
+import gzip
+import json
+import tempfile
+from contextlib import closing
+from datetime import UTC, datetime
+from pathlib import Path
+from random import Random
+
+from tests.support.clirunner import CliRunner, Result
+from tests.support.station import HeldWorker, Station
+from tests.support.storage.databases import sqlite_at
+from tests.support.wires import WiredCase
+from twistedkv.cli.main import main
+from twistedkv.config.load import load_config
+from twistedkv.pb import rpc_pb2 as pb
+from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
+from twistedkv.pb.raft_pb2 import ConfChange, ConfChangeRemoveNode
+from twistedkv.server.ids import META_CLUSTER
+from twistedkv.server.snapshot.load import load_state
+from twistedkv.server.tasks import shipping
+from twistedkv.server.tasks.backup import AutoBackup
+from twistedkv.server.tasks.shipping import Shipper
+from twistedkv.state.cluster.levels import level_entry
+from twistedkv.state.v2.records import records_of
+from twistedkv.storage.backend import MAX_MAIN, Backend, Bucket, last_of
+
+OPTIONS = {"heartbeat_interval": "500", "election_timeout": "2500", "snapshot_count": "20"}
+OPTIONS |= {"experimental_snapshot_catchup_entries": "5"}
+
+
+def state_in(backend: Backend) -> dict[str, object]:
+    """All that a restore has to bring back."""
+    loaded = load_state(backend, load_config({}, {}))
+    nodes = {key: node for bucket, key, node in records_of(loaded.v2) if bucket is Bucket.DIRECTORY}
+    return {
+        "revisions": (loaded.store.revision, loaded.store.compacted),
+        "keys": backend.range_at(b"\0", b"\0", last_of(MAX_MAIN)),
+        "v2": {key: node for key, node in nodes.items() if key.startswith(b"/1/")},
+        **{each.name: backend.records(each) for each in (Bucket.LEASES, Bucket.AUTH_USERS, Bucket.AUTH_ROLES)},
+    }
+
+
+class ShippingTests(WiredCase):
+    def setUp(self) -> None:
+        super().setUp()
+        self.clock.advance(1_699_999_200)  # the beginning of an hour
+        self.place = Path(self.mktemp()).absolute()
+        self.place.mkdir()
+        self.tasks: dict[int, tuple[Shipper, AutoBackup]] = {}
+        self.random = Random(1)
+
+    def started(self, size: int = 3, **options: str) -> Station:
+        """Start a cluster, and return its leader when there is a snapshot."""
+        self.cluster(size, backup_dir=str(self.place), **OPTIONS, **options)
+        self.done(self.leader().propose(level_entry(2, self.random.randbytes(8).hex())))
+        for station in self.running():
+            self.ship(station)
+        self.until(lambda: list(self.place.glob("*.db")))
+        self.run_for(1.0)
+        return self.leader()
+
+    def ship(self, station: Station) -> None:
+        backup = AutoBackup(station.member, HeldWorker())
+        self.tasks[station.member_id] = Shipper(station.member, HeldWorker(), backup.check_changes), backup
+        for task in self.tasks[station.member_id]:
+            task.startService()
+
+    def stop(self, station: Station) -> None:
+        for task in self.tasks.pop(station.member_id, ()):
+            task.stopService()
+        super().stop(station)
+
+    def crash(self, station: Station) -> None:
+        del self.tasks[station.member_id]
+        super().crash(station)
+
+    def restart(self, station: Station) -> None:
+        self.start(station)
+        self.ship(station)
+
+    def state(self) -> dict[str, object]:
+        database = self.leader().member.state.database
+        return self.successResultOf(database.run_after_flush(state_in))
+
+    def now(self) -> str:
+        """The next whole second, after which time goes on."""
+        self.run_for(1 - self.clock.seconds() % 1)
+        text = f"{datetime.fromtimestamp(round(self.clock.seconds()), UTC):%Y-%m-%dT%H:%M:%SZ}"
+        self.run_for(0.1)
+        return text
+
+    def tkv(self, command: str, *options: str) -> Result:
+        return CliRunner().invoke(main, ("snapshot", command, str(self.place), *options))
+
+    def restore(self, *options: str) -> Result:
+        self.data = Path(tempfile.mkdtemp(dir=self.place.parent))
+        return self.tkv("restore", "--data-dir", str(self.data), *options)
+
+    def restored(self, *options: str) -> dict[str, object]:
+        result = self.restore(*options)
+        self.assertEqual(result.exit_code, 0, result.exception)
+        with closing(sqlite_at(self.data / "twistedkv.db")) as backend:
+            backend.open()
+            return state_in(backend)
+
+    def refused(self, *options: str) -> str:
+        result = self.restore(*options)
+        self.assertEqual((result.exit_code, list(self.data.iterdir())), (1, []), result.output)
+        return result.output + str(result.exception)
+
+    def spans(self) -> list[dict]:
+        return json.loads(self.tkv("list", "-w", "json").stdout)
+
+    def pieces(self) -> list[Path]:
+        return sorted(self.place.glob("changes/*/0*.gz"))
+
+    def put(self, count: int = 1, wait_s: float = 0.0) -> None:
+        for _ in range(count):
+            self.done(self.leader().put(b"k%d" % self.random.randrange(5), self.random.randbytes(8)))
+        self.run_for(wait_s)
+
+    def change_all(self, number: int) -> None:
+        """Make changes of each kind, of which some are refused."""
+        leader, random = self.leader(), self.random
+        revision = leader.member.state.applier.store.revision
+        key, name = b"k%d" % random.randrange(5), f"user{number % 3}"
+        old = pb.RangeRequest(key=key, revision=max(revision - random.randrange(12), 1))
+        compare = pb.Compare(key=key, target=pb.Compare.VALUE, result=pb.Compare.GREATER, value=b"\x40")
+        writes = [{"request_put": {"key": b"txn", "value": b"%d" % number}}, {"request_range": old}]
+        for fields in (
+            {"lease_grant": {"ID": number + 1, "TTL": 1 if number == 0 else 1000}},
+            {"put": {"key": b"leased%d" % number, "lease": number}},
+            {"lease_revoke": {"ID": number - 2}},
+            {"txn": {"compare": [compare], "success": writes, "failure": [{"request_delete_range": {"key": key}}]}},
+            {"compaction": {"revision": revision - 5}},
+            {"auth_user_add": {"name": name, "hashedPassword": "aGFzaA==", "options": {}}},
+            {"auth_role_add": {"name": name}},
+            {"auth_user_delete": {"name": f"user{random.randrange(3)}"}},
+        ):
+            self.done(leader.propose(InternalRaftRequest(**fields)))
+        self.done(leader.put_v2(b"/1/dir/" + key, b"%d" % number), leader.put_v2(b"/1/dir"))
+        self.put(4)
+
+    def test_any_moment(self) -> None:
+        """Every kind of state is as it was, across changes of leader, new snapshots and an outage of the place."""
+        self.started(backup_every="1m", enable_v2="true", value_cache_bytes="0")
+        moments = {}
+        for number in range(10):
+            self.change_all(number)
+            moments[self.now()] = self.state()
+            if number in (2, 7):
+                self.crash(leader := self.leader())
+                self.leader()
+                self.restart(leader)
+            if number == 3:
+                away = self.place.rename(self.place.with_name("away"))
+            if number == 6:
+                away.rename(self.place)
+            self.run_for(7.0)
+        self.run_for(4.0)
+        self.assertEqual(len(self.spans()), 1, self.spans())
+        for time, state in moments.items():
+            self.assertEqual(self.restored("--at", time), state, time)
+        self.assertEqual(self.restored(), self.state())
+        state = list(moments.values())[4]
+        self.assertEqual(self.restored("--rev", str(state["revisions"][0]))["keys"], state["keys"])
+
+    def test_who_ships(self) -> None:
+        """Only the leader writes pieces, and none without changes. If it dies, its changes arrive within 15 s."""
+        leader = self.started()
+        self.put(3, 30.0)
+        before = self.pieces()
+        self.assertEqual({each.stem.rpartition("-")[2] for each in before}, {f"{leader.member_id:x}"})
+        self.run_for(30.0)
+        self.assertEqual(self.pieces(), before)
+        self.put(1, 1.0)
+        state = self.state()
+        for station in (leader, self.followers()[0]):  # the last member has no leader
+            self.crash(station)
+        self.run_for(13.0)
+        self.assertEqual(self.restored(), state)
+
+    def test_membership_changes(self) -> None:
+        """A change of members counts in the index of later v2 keys, and the restored cluster has only new members."""
+        leader = self.started(enable_v2="true")
+        self.stop(removed := self.followers()[0])
+        change = ConfChange(type=ConfChangeRemoveNode, node_id=removed.member_id)
+        leader.member.wal.node.propose_conf_change(change)
+        leader.member.life.wake()
+        self.until(lambda: len(leader.member.cluster.membership.members) == 2)
+        self.done(leader.put_v2(b"/1/k"))
+        self.run_for(11.0)
+        self.assertEqual(self.restored(), self.state())
+
+    def test_a_long_outage(self) -> None:
+        """Memory is limited, the wait is reported, and the gap is named and followed by a snapshot."""
+        self.patch(shipping, "MAX_BYTES", 4000)
+        leader = self.started(1)
+        self.put(1, 11.0)
+        state = self.state()
+        away = self.place.rename(self.place.with_name("away"))
+        for _ in range(5):
+            self.put(5, 10.0)
+        lost = self.now()
+        waiting, failures = (each.samples[0].value for each in self.tasks[leader.member_id][0].collect())
+        self.assertTrue(waiting > 50 and failures > 1, (waiting, failures))
+        self.run_for(5.0)
+        away.rename(self.place)
+        self.run_for(5.0)
+        self.put(1, 11.0)
+        self.assertEqual(self.restored(), self.state())
+        self.assertIn("gap", self.refused("--at", lost))
+        self.assertIn("gap", self.refused("--rev", "4"))
+        self.assertEqual(self.restored("--index", str(self.spans()[0]["to"]["index"])), state)
+
+    def test_missing_and_damaged_objects(self) -> None:
+        """Each is named, and the moments before it can still be restored."""
+        self.started(1)
+        self.put(1, 11.0)
+        self.put(1)
+        time, state = self.now(), self.state()
+        self.put(1, 11.0)
+        self.put(1, 11.0)
+        self.put(1, 11.0)
+        *_, other, piece, _ = self.pieces()
+        content = piece.read_bytes()
+        flipped = content[:-12] + bytes([content[-12] ^ 1]) + content[-11:]
+        for damaged in (flipped, content[:-1], content[: content.rindex(b"\x1f\x8b\x08")], other.read_bytes(), b""):
+            piece.write_bytes(damaged)
+            self.assertIn(f"{piece.name} is damaged", self.refused())
+        piece.unlink()
+        self.assertIn("gap", self.refused())
+        self.assertEqual([len(each["snapshots"]) for each in self.spans()], [1, 0])
+        self.assertEqual(self.restored("--at", time), state)
+        self.assertIn("begin later", self.refused("--at", "2001-01-01"))
+        (snapshot,) = self.place.glob("*.db")
+        snapshot.write_bytes(snapshot.read_bytes()[:-1] + b"?")
+        self.assertIn(f"{snapshot.name} is damaged", self.refused("--at", time))
+
+    def test_restarts(self) -> None:
+        """The last changes are shipped at a stop, or else after the next start."""
+        alone = self.started(1)
+        self.put(1)
+        state = self.state()
+        self.stop(alone)
+        self.assertEqual(self.restored(), state)
+        self.restart(alone)
+        self.put(2, 1.0)
+        self.crash(alone)
+        self.restart(alone)
+        self.put(1, 11.0)
+        self.assertEqual((self.restored(), len(self.spans())), (self.state(), 1))
+
+    def test_another_history(self) -> None:
+        """A member that has gone back in time begins a new series, and both histories can be restored."""
+        self.started(1)
+        self.put(3, 11.0)
+        time, state = self.now(), self.state()
+        (old,) = self.spans()
+        self.stop(self.leader())
+        self.run_for(5.0)
+        for name, count in (("behind", 0), ("ahead", 4)):
+            self.directory = Path(self.mktemp()) / name
+            (alone,) = self.cluster(1, backup_dir=str(self.place), **OPTIONS)
+            applier = self.leader().member.state.applier
+            self.done(alone.propose(level_entry(1, old["series"])))
+            self.put(count)
+            self.ship(alone)
+            self.put(1, 12.0)
+            self.assertNotEqual(applier.series, old["series"])
+            self.assertEqual(self.restored(), self.state())
+            self.stop(alone)
+            self.run_for(5.0)
+        self.assertEqual(self.restored("--at", time), state)
+        self.assertIn("--series", self.refused("--rev", "4"))
+        self.assertEqual(self.restored("--series", old["series"]), state)
+
+    def test_different_moments_are_different_clusters(self) -> None:
+        """Members that were restored to different moments by mistake cannot form a cluster."""
+        self.started(1)
+        self.put(2, 11.0)
+        ids = []
+        for revision in "233":
+            self.restored("--rev", revision)
+            with closing(sqlite_at(self.data / "twistedkv.db")) as backend:
+                backend.open()
+                ids.append(backend.records(Bucket.META)[META_CLUSTER])
+        self.assertEqual((ids[0] == ids[1], ids[1] == ids[2]), (False, True))
+
+    def test_tokens_are_left_out(self) -> None:
+        """The token of a login is in no piece."""
+        leader = self.started(1)
+        self.done(leader.propose(InternalRaftRequest(authenticate={"name": "root", "simple_token": "the-token"})))
+        self.done(leader.put(b"k", b"\xa2\x3f looks like a login"))
+        self.run_for(11.0)
+        content = b"".join(gzip.decompress(each.read_bytes()) for each in self.pieces())
+        self.assertEqual((b"the-token" in content, b"like a login" in content), (False, True))
+
+    def test_old_changes_are_deleted(self) -> None:
+        """The changes before the oldest snapshot go with the older snapshots, and the rest is one span."""
+        self.started(1, backup_every="20s", backup_keep="2")
+        for _ in range(12):
+            self.put(1, 11.0)
+        self.assertLessEqual(len(list(self.place.glob("changes/*/*"))), 2 + 5)
+        self.assertEqual((self.restored(), len(self.spans())), (self.state(), 1))

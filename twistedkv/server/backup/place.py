@@ -1,0 +1,140 @@
+"""What backups need from a directory or a bucket, and the implementation for a directory."""
+
+from __future__ import annotations
+
+import errno
+import hashlib
+import os
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager, suppress
+from functools import partial
+from pathlib import Path
+from typing import IO, Final, Protocol
+
+from twistedkv.privatefiles import opener, sync_directory
+
+PART_BYTES: Final = 1 << 20  # written and synced at once; meanwhile, a sync of the log on the same disk has to wait
+INCOMPLETE: Final = ".part"  # ends the name of a file until it is verified
+
+_NOT_SUPPORTED: Final = (errno.EINVAL, errno.ENOTSUP, errno.ENOSYS)  # some network file systems sync no directories
+_ADVICE: Final = {
+    errno.ENOENT: "create the directory, or mount its file system",
+    errno.ENOTDIR: "set --backup-dir to a directory",
+    errno.EACCES: "allow the member's user to write there",
+    errno.EPERM: "allow the member's user to write there",
+    errno.EROFS: "mount the file system writable; under systemd, add the directory to ReadWritePaths",
+    errno.ENOSPC: "free some space there; --backup-keep limits the number of backups",
+    errno.EDQUOT: "free some space there; --backup-keep limits the number of backups",
+}
+
+
+class BackupError(Exception):
+    """A backup cannot be written or read; the message says why and what to do. A repeated failure has the same one."""
+
+
+class Place(Protocol):
+    """Named objects in folders. Methods raise :class:`BackupError`, and may block for ever. ``str`` gives the place."""
+
+    def names(self, folder: str = "", after: str = "") -> list[str]:
+        """The names above ``after`` in a folder, ascending. ``folder`` is empty or ends with a slash."""
+
+    def size(self, name: str) -> int | None:
+        """The bytes that an object takes; None if it does not exist."""
+
+    def write(self, name: str, parts: Iterable[bytes]) -> None:
+        """Store an object durably, and verify it by reading it back. Nobody ever reads a part of it."""
+
+    def read(self, name: str) -> Iterator[bytes]:
+        """The content of an object, in parts."""
+
+    def delete(self, name: str) -> None:
+        """Delete an object, unless another member has done so."""
+
+
+class Directory:
+    """A :class:`Place` in an existing directory. It is never created, because its file system may not be mounted."""
+
+    def __init__(self, path: Path) -> None:
+        self.path = path
+
+    def __str__(self) -> str:
+        return str(self.path)
+
+    def names(self, folder: str = "", after: str = "") -> list[str]:
+        with explained(self.path):
+            if folder and self.path.is_dir() and not (self.path / folder).exists():
+                return []
+            return sorted(name for name in os.listdir(self.path / folder) if name > after)
+
+    def size(self, name: str) -> int | None:
+        with explained(self.path), suppress(FileNotFoundError):
+            return (self.path / name).stat().st_size
+        return None
+
+    def write(self, name: str, parts: Iterable[bytes]) -> None:
+        path, incomplete = self.path / name, self.path / (name + INCOMPLETE)
+        with explained(self.path):
+            for folder in reversed(Path(name).parents[:-1]):
+                with suppress(FileExistsError):
+                    (self.path / folder).mkdir(0o700)
+                    _sync((self.path / folder).parent)
+            try:
+                incomplete.unlink(missing_ok=True)  # of a process that was killed
+                digest = hashlib.sha256()
+                with open(incomplete, "xb", opener=opener) as file:  # NFS may report a failed write only at the close
+                    for part in parts:
+                        digest.update(part)
+                        file.write(part)
+                        file.flush()
+                        os.fdatasync(file.fileno())
+                    with suppress(OSError):  # it is only advice
+                        os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)  # or we would verify the cache
+                if digest_of(self.read(name + INCOMPLETE)) != digest.digest():
+                    raise BackupError(f"{self} returns other data than was written; check the disk")
+                incomplete.replace(path)
+            finally:
+                with suppress(OSError):  # it would hide the first error
+                    incomplete.unlink()
+            _sync(path.parent)
+
+    def read(self, name: str) -> Iterator[bytes]:
+        try:
+            with open(self.path / name, "rb") as file:
+                yield from parts_of(file)
+        except OSError as error:
+            raise BackupError(f"cannot read {self.path / name}: {error.strerror}") from error
+
+    def delete(self, name: str) -> None:
+        with explained(self.path):
+            (self.path / name).unlink(missing_ok=True)
+
+
+def parts_of(file: IO[bytes]) -> Iterator[bytes]:
+    """The rest of a file, in parts."""
+    return iter(partial(file.read, PART_BYTES), b"")
+
+
+def digest_of(parts: Iterable[bytes]) -> bytes:
+    """The SHA-256 of all parts."""
+    digest = hashlib.sha256()
+    for part in parts:
+        digest.update(part)
+    return digest.digest()
+
+
+@contextmanager
+def explained(directory: Path) -> Iterator[None]:
+    """Turn errors of files in this directory into a BackupError."""
+    try:
+        yield
+    except OSError as error:
+        advice = _ADVICE.get(error.errno or 0, "check the file system")
+        raise BackupError(f"{directory}: {error.strerror or error}; {advice}") from error
+
+
+def _sync(directory: Path) -> None:
+    try:
+        sync_directory(directory)
+    except OSError as error:
+        if error.errno not in _NOT_SUPPORTED:
+            raise
