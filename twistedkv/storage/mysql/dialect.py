@@ -131,7 +131,7 @@ class MySQL(Dialect):
         from twistedkv.storage.mysql.driver import Error, Session  # needs the driver
 
         location = replace(self.location, password=password or self.fresh_password() or self.location.password)
-        errors = []
+        errors: list[Exception] = []
         for server in (servers := self._servers):
             if errors and self._interrupted.is_set():
                 break

@@ -127,8 +127,9 @@ class PlainKeyPages:
         found = KeyColumns.of(())
         for query, _, bounds in self._parts(connection, key, range_end, last):
             part = KeyColumns.of(self._live(connection, query, bounds, key, range_end))
+            room = (limit or NO_LIMIT) - len(found.keys)
             for column, more in zip(found, part, strict=True):
-                column.extend(more[: (limit or NO_LIMIT) - len(column)])  # type: ignore[attr-defined]
+                column.extend(more[:room])  # type: ignore[attr-defined, index]
             if limit and len(found.keys) == limit:
                 break
         return found
