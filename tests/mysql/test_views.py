@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import re
 
+from sqlalchemy import Connection, Engine, event
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.mysql import OnMySQL, run, server_url
 from tests.support.storage.databases import Rows
 from tests.support.storage.sqlpage import PageCases
 from tests.support.storage.views import ViewCases
-from twistedkv.storage.backend import Batch, RevisionTime
+from twistedkv.storage.backend import BackendError, Batch, RevisionTime
 from twistedkv.storage.contract import put
 
 
@@ -55,6 +56,24 @@ class ViewTests(ViewCases, AsOwner, SynchronousTestCase):
         self.execute("DROP VIEW store", "DELETE FROM view_queries WHERE name = 'store'", "CREATE TABLE store (a text)")
         self.backend.open()
         self.assertEqual(self.select("SELECT a FROM store"), [])
+        self.assertEqual(self.select("SELECT name FROM view_queries WHERE name = 'store'"), [])
+
+    def test_interrupted_creation(self) -> None:
+        """A view is still the member's own if the session was lost right after its creation."""
+        self.backend.close()
+        self.execute("DROP VIEW store", "DELETE FROM view_queries WHERE name = 'store'")
+
+        def lose(connection: Connection, _cursor: object, statement: str, *_: object) -> None:
+            if re.match("CREATE.* VIEW", statement):
+                connection.invalidate()
+
+        event.listen(Engine, "after_cursor_execute", lose)
+        try:
+            self.assertRaises(BackendError, self.backend.open)
+        finally:
+            event.remove(Engine, "after_cursor_execute", lose)
+        self.backend.open()
+        self.assertEqual(self.select("SELECT query > '' FROM view_queries WHERE name = 'store'"), [(1,)])
 
 
 class PageTests(PageCases, AsOwner, SynchronousTestCase):

@@ -16,9 +16,11 @@ from sqlalchemy import (
     delete,
     func,
     insert,
+    inspect,
     literal_column,
     select,
     union_all,
+    update,
 )
 from sqlalchemy.exc import DBAPIError
 from twisted.logger import Logger
@@ -28,6 +30,7 @@ from twistedkv.storage.sql.dialect import Dialect
 from twistedkv.storage.sql.schema import buckets, key_revisions, revisions, view_queries
 from twistedkv.storage.sql.views.expressions import Expressions, Value
 
+_FAILED = "cannot create the view {view} for other programs: {reason}"
 _change = revisions.alias("change")
 _main = _change.c.revision.bitwise_rshift(SUB_BITS)
 _size = func.length(_change.c.key) + func.length(_change.c.value)
@@ -51,6 +54,13 @@ def update_views(connection: Connection, dialect: Dialect) -> None:
         quoted = connection.dialect.identifier_preparer.quote_identifier(name)
         # If this member did not create the view, it must not replace it either.
         statements = sql.replace_view(quoted, query) if name in existing else [f"CREATE VIEW {quoted} AS {query}"]
+        record = view_queries.c.name == name
+        # Where DDL commits, the name is recorded first. Or an interruption would leave a view that nobody owns.
+        if reserves := name not in existing and not dialect.has_transactional_ddl:
+            if inspect(connection).has_table(name):
+                _log.warn(_FAILED, view=name, reason="a table or view of another program has this name")
+                continue
+            connection.execute(insert(view_queries).values(name=name, query=""))
         try:
             for statement in ("SAVEPOINT before_view", *statements):
                 connection.exec_driver_sql(statement)
@@ -59,11 +69,12 @@ def update_views(connection: Connection, dialect: Dialect) -> None:
                 raise
             with suppress(DBAPIError):  # where DDL commits, the savepoint is gone
                 connection.exec_driver_sql("ROLLBACK TO SAVEPOINT before_view")
-            reason = " ".join(str(error.orig).split())
-            _log.warn("cannot create the view {view} for other programs: {reason}", view=name, reason=reason)
+            if reserves:
+                connection.execute(delete(view_queries).where(record))
+            _log.warn(_FAILED, view=name, reason=" ".join(str(error.orig).split()))
         else:
-            connection.execute(delete(view_queries).where(view_queries.c.name == name))
-            connection.execute(insert(view_queries).values(name=name, query=query))
+            if not connection.execute(update(view_queries).where(record).values(query=query)).rowcount:
+                connection.execute(insert(view_queries).values(name=name, query=query))
 
 
 def _queries(connection: Connection, dialect: Dialect, sql: Expressions) -> Mapping[str, str]:
