@@ -150,7 +150,7 @@ class KineTable:
                     yield batch
                     batch, size = Batch(), 0
         except SQLAlchemyError as error:  # otherwise the target would report it as its own
-            raise self._dialect.failure(error) from error
+            raise _failure(self._dialect, error) from error
         with _connected(self._dialect) as connection:  # the transaction does not see later rows
             _check_unchanged(connection, self._name, self._last)
         # kine's lease ID is the TTL. As after a restart of kine, the time begins anew.
@@ -220,7 +220,12 @@ def _connected(dialect: Dialect) -> Iterator[Connection]:
         with dialect.reading_engine().connect() as connection:
             yield connection
     except (SQLAlchemyError, ImportError) as error:
-        raise dialect.failure(error) from error
+        raise _failure(dialect, error) from error
+
+
+def _failure(dialect: Dialect, error: Exception) -> BackendError:
+    """Convert an error of the driver. The dialect's advice would send the operator to the target's URL."""
+    return BackendError(dialect.explain(error).replace("--storage", "--kine"))
 
 
 def _check_unchanged(connection: Connection, name: str, last: int) -> None:

@@ -103,12 +103,8 @@ def has_wal(config: Config, directory: WALDirectory) -> bool:
     Raises:
         BackendError: the database cannot be used.
     """
-    return (
-        find_wal(
-            choose_location(config, open_backend(config.storage, config.storage_password_command), directory), directory
-        )
-        is not None
-    )
+    backend = open_backend(config.storage, config.storage_password_command)
+    return find_wal(choose_location(config, backend, directory), directory) is not None
 
 
 def delete_moved_wal(directory: WALDirectory, location: WALLocation, identity: bytes) -> None:
