@@ -92,6 +92,27 @@ class DialectTests(OnMySQL, SynchronousTestCase):
         backend.write(Batch([put(1, b"a")]))
         self.assertEqual(backend.scan(0, EVERYTHING, 9), [put(1, b"a")])
 
+    def test_full_disk(self) -> None:
+        """A full disk is an outage, so that an entry which needs the index waits instead of stopping the member."""
+        backend = self.open_backend()
+        backend.write(Batch([put(1, b"a")]))
+        full = "SIGNAL SQLSTATE 'HY000' SET MYSQL_ERRNO = 1114"
+        self.execute(f"CREATE TRIGGER is_full BEFORE INSERT ON key_revisions FOR EACH ROW {full}")
+        self.assertRaises(DatabaseUnavailableError, backend.range_at, b"a", None, EVERYTHING)
+
+    def test_former_owner_of_the_row(self) -> None:
+        """A member whose row was taken notices that without a write, and does not read the new owner's data."""
+        self.patch(owner, "SILENCE_S", 0)
+        former, new = self.make_rival(), self.make_rival()
+        for backend in (former, new):
+            self.patch(backend.dialect, "is_galera", True)
+            self.addCleanup(backend.close)
+            backend.open()
+            backend.size()
+        self.patch(owner, "SILENCE_S", 3_600)
+        self.assertRaises(BackendError, former.size)
+        self.assertRaises(BackendError, former.scan, 0, EVERYTHING, 9)
+
     def test_reader(self) -> None:
         """A reader sees one moment, and finds the index sound, also with a long key."""
         backend, rows = self.open_backend(), [put(1, b"k" * 3_000), put(2, b"a")]

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+
 import psycopg
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -81,6 +84,20 @@ class SchemaTests(SynchronousTestCase):
         """An earlier release that has registered as the owner of a new log excludes this one."""
         self.earlier_release(self.place).execute("DELETE FROM raft_log_owner")
         self.assertRaises(DatabaseInUseError, self.open_wal, self.place)
+
+    def test_interrupt_of_the_first_query(self) -> None:
+        """A member can stop while its first query waits, as it does in a pooler without a free session."""
+        place = Place()
+        place.execute("CREATE FUNCTION version() RETURNS text LANGUAGE sql AS $$ SELECT pg_sleep(20)::text $$")
+        url = place.url.update_query_dict({"options": f"-csearch_path={place.name},pg_catalog"})
+        backend = SQLBackend(PostgreSQLWithLog(url))
+        with ThreadPoolExecutor() as threads, closing(connect(place.url)) as other:
+            opening = threads.submit(backend.open)
+            sleeps = "SELECT FROM pg_stat_activity WHERE wait_event = 'PgSleep' AND query = 'SELECT version()'"
+            while not (opening.done() or other.execute(sleeps).rowcount):
+                pass
+            backend.dialect.interrupt()
+            self.assertIsInstance(opening.exception(10), BackendError)
 
     def test_other_servers(self) -> None:
         """Servers that only speak the protocol are refused by their name."""

@@ -9,7 +9,8 @@ MIN_PACKET_BYTES = 16 << 20  # MariaDB's default; the driver doubles the size of
 
 # PyMySQL's OperationalError also stands for wrong statements, so errors are told apart by their numbers. These may pass
 # without a change to the member: a lost or refused connection, a lock, a conflict, a failover, a node without quorum.
-OUTAGES = frozenset(
+DISK_FULL = frozenset({1021, 1114})
+OUTAGES = DISK_FULL | frozenset(
     {1040, 1044, 1045, 1047, 1053, 1129, 1158, 1159, 1160, 1161, 1180, 1203, 1205, 1213, 1226, 1290, 1317, 1792, 1836}
     | {1927, 2002, 2003, 2006, 2013, 2014, 2026, 2055, 3100, 3101, 4031}
 )

@@ -279,6 +279,9 @@ class MySQL(Dialect):
         session: Any = connection.connection.driver_connection
         connection.exec_driver_sql("DO 0" if self._ends_if_silent else f"SET SESSION wait_timeout = {STATE_SILENCE_S}")
         self._ends_if_silent = True
+        if self._owner is not None and not self._owner.is_kept(connection):
+            connection.invalidate()  # the next one has to claim the row, and finds out whether the data has changed
+            raise DatabaseInUseError(f"{self.display_url}: another process has taken over this database")
         if session.sent_bytes >= self._measure_at:  # without ANALYZE, which reads a few pages, the numbers are old
             connection.exec_driver_sql(f"ANALYZE LOCAL TABLE {', '.join(table.name for table in STATE)}").all()
             self._size_bytes = self.stored_bytes(connection)

@@ -64,7 +64,7 @@ class Session(Connection):
     def query(self, sql: str, unbuffered: bool = False) -> Any:
         if len(sql) >= int(self.settings.get("max_allowed_packet", 1 << 30)) - 1:  # the server would only disconnect
             raise OperationalError(1153, f"a statement of {len(sql)} bytes is too large for the server")
-        self.sent_bytes += 0 if sql.startswith("SELECT") else len(sql)
+        self.sent_bytes += 0 if sql[:6] == "SELECT" else len(sql)  # executemany() passes bytes
         return super().query(sql, unbuffered)
 
     def abort(self) -> None:

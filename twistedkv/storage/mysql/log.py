@@ -15,7 +15,7 @@ from sqlalchemy.ext.compiler import compiles
 from twisted.logger import Logger
 
 from twistedkv.storage.backend import BackendError, DatabaseUnavailableError
-from twistedkv.storage.mysql.advice import number_of
+from twistedkv.storage.mysql.advice import DISK_FULL, number_of
 from twistedkv.storage.mysql.dialect import STATE_LOCK, MySQL
 from twistedkv.storage.sql.log.dialect import LogDialect, MemberLock
 from twistedkv.storage.sql.log.rows import WALRow
@@ -37,8 +37,7 @@ _NOT_INNODB: Final = (
     "SELECT table_name FROM information_schema.tables"
     " WHERE table_schema = DATABASE() AND engine <> 'InnoDB' AND table_name IN %s"
 )
-_DISK_FULL: Final = (1021, 1114)  # numbers of errors
-_REJECTED: Final = (*_DISK_FULL, 1153, 1205, 1213)  # also: too large, a lock's timeout, a deadlock
+_REJECTED: Final = (*DISK_FULL, 1153, 1205, 1213)  # also: too large, a lock's timeout, a deadlock
 _NO_SUCH_SESSION: Final = 1094
 _NO_PRIVILEGE: Final = (1095, 1227)
 
@@ -141,7 +140,7 @@ class MySQLWithLog(MySQL, LogDialect):
         return isinstance(error, DBAPIError) and number_of(error.orig) in _REJECTED
 
     def is_disk_full(self, error: SQLAlchemyError) -> bool:
-        return isinstance(error, DBAPIError) and number_of(error.orig) in _DISK_FULL
+        return isinstance(error, DBAPIError) and number_of(error.orig) in DISK_FULL
 
     def wal_writer(self, connection: Connection) -> Callable[[WALRow], object]:
         session: Any = connection.connection.driver_connection

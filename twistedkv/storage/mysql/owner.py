@@ -13,6 +13,8 @@ from threading import Event, Thread
 from time import monotonic
 from uuid import uuid4
 
+from sqlalchemy import Connection
+
 from twistedkv.storage.backend import BackendError
 from twistedkv.storage.mysql.advice import number_of
 from twistedkv.storage.mysql.driver import CONNECT_S, Error, Session
@@ -55,6 +57,10 @@ class Owner:
         if is_mine and self._heart.ident is None:
             self._heart.start()
         return is_mine
+
+    def is_kept(self, connection: Connection) -> bool:
+        """Whether this process still has the row. Unlike a lock, it can be lost while the session goes on."""
+        return connection.exec_driver_sql("SELECT process FROM member_owner WHERE id = 1").scalar() == self._process
 
     def release(self) -> None:
         """Stop the heartbeat and free the row, if the cluster answers soon."""

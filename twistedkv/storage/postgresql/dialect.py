@@ -219,17 +219,17 @@ class PostgreSQL(SeekingDialect):
             parameters = libpq.complete(parameters)
             self._user = parameters.get("user", self._user)
             session = libpq.connect(parameters, context)
-            if imitation := session.imitation():
-                session.close()
+            with self._sessions_lock:
+                self._sessions.add(session)  # before the first query, which a pooler may keep waiting
+            imitation = None if self._interrupted.is_set() else session.imitation()
+            if not (imitation or self._interrupted.is_set()):
+                return session
+            session.close()
+            if imitation:
                 raise BackendError(
                     f"{self.display_url}: this server is {imitation}, which lacks {IMITATIONS[imitation]}; "
                     "use PostgreSQL, MySQL or MariaDB"
                 )
-            with self._sessions_lock:
-                if not self._interrupted.is_set():
-                    self._sessions.add(session)
-                    return session
-            session.close()
         raise DatabaseUnavailableError(f"{self.display_url}: connection refused, because this member is stopping")
 
     def interrupt(self) -> None:
