@@ -19,10 +19,13 @@ _REST: Final = r"/(?P<database>[^/?@]+)(\?(?P<query>[^@]*))?"
 _LOGIN: Final = r"((?P<user>[^:/]*)(:(?P<password>.*))?@)?"
 _KINE: Final = re.compile(rf"{_LOGIN}(tcp\((?P<servers>[^()@]*)\)|unix\((?P<socket>/[^()]+)\)){_REST}", re.DOTALL)
 _USUAL: Final = re.compile(rf"{_LOGIN}(?P<servers>[^/?@()]*){_REST}", re.DOTALL)
-_SERVER: Final = re.compile(r"(\[(?P<address>[\w:.%]+)\]|(?P<name>[\w.-]*))(:(?P<port>[0-9]{1,5}))?")
+_SERVER: Final = re.compile(r"(\[(?P<address>[\w:.%]+)\]|(?P<name>([\w-]{1,63}(\.|(?![\w-])))*))(:(?P<port>[0-9]{1,5}))?")
 _KINE_TLS: Final = {"true": "verify_identity", "false": "disabled", "skip-verify": "required", "preferred": "preferred"}
 _PARAMETERS: Final = ("ssl-mode", "ssl-ca", "ssl-cert", "ssl-key", "unix-socket")
-_IGNORED: Final = ("charset", "collation", "interpolateparams", "loc", "multistatements", "parsetime")  # of no effect
+_IGNORED: Final = (  # those of kine's driver that have no effect here
+    *("charset", "collation", "interpolateparams", "loc", "multistatements", "parsetime", "maxallowedpacket"),
+    *("allownativepasswords", "allowcleartextpasswords", "rejectreadonly", "timeout", "readtimeout", "writetimeout"),
+)
 
 
 @dataclass(frozen=True)
@@ -60,7 +63,10 @@ def parse(url: str) -> MySQLURL:
     user, password = (parts[name] if found.re is _KINE else unquote(parts[name]) for name in ("user", "password"))
     tls = _parameters(parts["query"])
     socket = tls.pop("unix-socket", parts.get("socket"))
-    servers = ((socket, 0),) if socket else tuple(map(_server, parts["servers"].split(",")))
+    hosts = parts["servers"].split(",")
+    if len(hosts) > 1 and not all(hosts):  # it would stand for localhost, and the password would be sent there
+        raise ValueError("each comma must be between two servers")
+    servers = ((socket, 0),) if socket else tuple(map(_server, hosts))
     return MySQLURL(user, password, servers, unquote(parts["database"]), tls)
 
 
@@ -88,6 +94,8 @@ def _parameters(query: str) -> dict[str, str]:
         raise ValueError(f"ssl-mode must be one of {', '.join(SSL_MODES)}")
     if "ssl-ca" in found and not mode.startswith("verify"):
         raise ValueError("ssl-ca requires the ssl-mode verify_identity or verify_ca")
+    if mode == "verify_ca" and "ssl-ca" not in found:  # anyone can get a certificate from a public CA
+        raise ValueError("the ssl-mode verify_ca requires ssl-ca")
     if ("ssl-key" in found and "ssl-cert" not in found) or ("ssl-cert" in found and mode in SSL_MODES[:2]):
         raise ValueError("ssl-key requires ssl-cert, which requires an ssl-mode that enforces TLS")
     return found

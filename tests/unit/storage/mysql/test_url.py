@@ -9,7 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.support.storage.databases import run_python
 from twistedkv.app.data.urls import open_backend, shown_storage, storage_place
 from twistedkv.storage.backend import BackendError
-from twistedkv.storage.mysql.advice import refusals, risks
+from twistedkv.storage.mysql.advice import is_read_only, refusals, risks
 from twistedkv.storage.mysql.url import parse
 
 
@@ -22,6 +22,7 @@ class URLTests(SynchronousTestCase):
             ("mysql://u:secret%40@h/db", "secret@", [("h", 3306)]),
             ("mariadb://u:secret/?@:@a:1,[::1]:2/db?ssl_ca=/ca.crt", "secret/?@:", [("a", 1), ("::1", 2)]),
             ("mysql://u:secret%40@@tcp(h:7)/db?tls=true&parseTime=true", "secret%40@", [("h", 7)]),
+            ("mysql://u:secret@tcp(a-1.b.)/db?allowNativePasswords=true&timeout=5s", "secret", [("a-1.b.", 3306)]),
             ("mysql://u:secret@unix(/run/my.sock)/db", "secret", [("/run/my.sock", 0)]),
         ):
             found, (shown, is_complete) = parse(url), shown_storage(url)
@@ -36,6 +37,7 @@ class URLTests(SynchronousTestCase):
         for rest in (
             *("u:secret@h", "u:secret/db", "u:secret@h:70000/db", "u@h/db?password=secret", "u:secret@tcp(h/db"),
             *("h/db?ssl-mode=secret", "h/db?tls=secret", "h/db?sslca=secret", "h/db?ssl-ca=secret&ssl-mode=required"),
+            *("h/db?ssl-mode=verify_ca", "u:secret@h,/db", "a..b/db", f"{'a' * 64}/db"),
         ):
             error = self.assertRaises(BackendError, open_backend, f"mysql://{rest}")
             self.assertNotIn("secret", f"{error} {storage_place(f'mysql://{rest}')}")
@@ -59,9 +61,11 @@ class SettingsTests(SynchronousTestCase):
             "wsrep_provider_options": "pc.ignore_sb = false",
         }
         self.assertEqual([*refusals(good), *risks(good), *refusals(good | node)], [])
+        self.assertEqual([*refusals(good | {"version": "8.0.24"})], [])
+        self.assertEqual([*risks(good | {"log_bin": "ON", "sync_binlog": "0", "binlog_storage_engine": "innodb"})], [])
         for check, changed, named in (
             (refusals, {"version": "10.5.9-MariaDB"}, "10.5.9"),
-            (refusals, {"version": "5.7.44"}, "5.7.44"),
+            (refusals, {"version": "8.0.23-log"}, "8.0.23"),
             (refusals, {"version": "8.0.11-TiDB-v7.5.0"}, "TiDB"),
             (refusals, {"max_allowed_packet": "4194304"}, "max_allowed_packet"),
             (refusals, {"log_bin": "ON", "binlog_format": "STATEMENT"}, "binlog_format"),
@@ -70,6 +74,13 @@ class SettingsTests(SynchronousTestCase):
             (refusals, node | {"wsrep_on": "OFF"}, "wsrep_on"),
             (risks, {"innodb_flush_log_at_trx_commit": "2"}, "innodb_flush_log_at_trx_commit"),
             (risks, {"log_bin": "ON", "sync_binlog": "0"}, "sync_binlog"),
+            (risks, {"innodb_doublewrite": "DETECT_ONLY"}, "innodb_doublewrite"),
         ):
             (remark,) = check(good | changed)
             self.assertIn(named, remark)
+
+    def test_read_only(self) -> None:
+        """A reader of Aurora, which has read_only off, and MariaDB's stricter levels count as read-only."""
+        primary = {"read_only": "OFF", "innodb_read_only": "OFF"}
+        changes: list[dict[str, str]] = [{}, {"innodb_read_only": "ON"}, {"read_only": "NO_LOCK"}]
+        self.assertEqual([is_read_only(primary | each) for each in changes], [False, True, True])
