@@ -166,3 +166,14 @@ class OwnServerTests(SynchronousTestCase):
         self.assertIn("cannot load", refusal(f"{url}?ssl-ca={other}/missing"))
         run(url, "SET GLOBAL read_only = ON")
         self.assertIn("name the primary", refusal(url))
+
+    def test_reader_of_aurora(self) -> None:
+        """A server on which only InnoDB is read-only is passed over, too."""
+        reader = Server()
+        self.addCleanup(reader.remove)
+        url = new_database()
+        run(reader.url, f"CREATE DATABASE {parse(url).database}", "SHUTDOWN")
+        reader.process.wait()
+        reader.settings = [*UNSAFE, "--innodb-read-only"]
+        reader.start()
+        self.assertEqual(refusal(url.replace("@", f"@127.0.0.1:{reader.port},")), "")

@@ -154,8 +154,10 @@ class MySQL(Dialect):
 
         settings = dict(session.execute("SHOW GLOBAL VARIABLES WHERE variable_name IN %s", advice.SETTINGS))
         session.settings, is_galera = settings, advice.is_galera(settings)
+        if is_galera:  # SHOW may cut it off
+            settings["wsrep_provider_options"] = session.execute("SELECT @@wsrep_provider_options")[0][0] or ""
         if writes:
-            if settings.get("read_only", "OFF") != "OFF":
+            if advice.is_read_only(settings):
                 raise OperationalError(1290, "the server is read-only")
             for reason in advice.refusals(settings):
                 raise BackendError(f"{self.display_url}: {reason}")

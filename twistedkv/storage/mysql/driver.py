@@ -22,11 +22,12 @@ class Session(Connection):
     """A connection in autocommit mode to one of the servers in ``url``. It begins with :meth:`start`."""
 
     _sock: Any
+    _secure: bool  # TLS or a local socket
 
     def __init__(self, url: MySQLURL, host: str, port: int, client_flag: int = 0) -> None:
         self.settings: dict[str, str] = {}  # some of the server's variables; the dialect reads them
         self.sent_bytes = 0  # of statements other than queries
-        mode = url.tls["ssl-mode"]
+        mode = self._ssl_mode = url.tls["ssl-mode"]
         super().__init__(
             **({"host": host, "port": port} if port else {"unix_socket": host}),
             user=url.user or None,
@@ -50,6 +51,15 @@ class Session(Connection):
         if not self.unix_socket:
             for option, value in _KEEPALIVE.items():
                 self._sock.setsockopt(socket.IPPROTO_TCP, option, value)
+
+    def _process_auth(self, plugin_name: bytes, *arguments: Any) -> Any:
+        # Logins with a cloud's token or with PAM send the password as it is, and PyMySQL does so even without TLS.
+        if plugin_name in (b"mysql_clear_password", b"dialog") and not self._secure and self._ssl_mode != "disabled":
+            raise OperationalError(2026, "the server asks for the password in clear text, and has no TLS")
+        try:
+            return super()._process_auth(plugin_name, *arguments)  # type: ignore[misc]
+        except RuntimeError as error:  # MariaDB's ed25519 needs PyNaCl
+            raise OperationalError(2059, str(error)) from error
 
     def limit_answers(self, wait_s: float | None) -> None:
         """Set how long to wait for each answer, before the connection counts as lost."""

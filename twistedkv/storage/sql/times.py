@@ -95,5 +95,5 @@ def _ask(connection: Connection, query: Select[int, int], numbers: Sequence[int]
     for start in range(0, len(numbers), NUMBERS_PER_SELECT):
         some = numbers[start : start + NUMBERS_PER_SELECT]
         parameters = {f"asked_{place}": some[place % len(some)] for place in range(NUMBERS_PER_SELECT)}
-        answers.update(connection.execute(query, parameters).tuples().all())
+        answers.update((row[0], row[1]) for row in connection.execute(query, parameters).all())
     return [answers[number] or 0 for number in numbers]

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from itertools import islice
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, cast
 
 from sqlalchemy import BigInteger, Connection, Engine, bindparam, select
 from sqlalchemy.exc import SQLAlchemyError
@@ -141,7 +141,7 @@ class KeyReplica:
         # Up to this revision, no compaction can delete a row that was not read.
         complete = max(main_of(self._last), self._content.revision) if self._content else before.swept
         while rows := self._database.rows(connection, _ROWS.limit(ROWS_PER_STEP), {"after": self._last}):
-            replay(self._index, rows)
+            replay(self._index, cast("list[RevisionRow]", rows))  # it only unpacks them
             self._last = rows[-1][0]
             yield False
         after = self._describe(connection)

@@ -47,7 +47,7 @@ def update_views(connection: Connection, dialect: Dialect) -> None:
     """
     if (sql := dialect.views) is None:
         return
-    existing: dict[str, str] = dict(connection.execute(select(view_queries)).tuples().all())
+    existing = {row.name: row.query for row in connection.execute(select(view_queries))}
     for name, query in _queries(connection, dialect, sql).items():
         if existing.get(name) == query:
             continue

@@ -1,0 +1,30 @@
+"""Logging in to a server that asks for the password in clear text, as those of clouds do."""
+
+from __future__ import annotations
+
+import socket
+import struct
+from contextlib import closing
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from twistedkv.storage.mysql.driver import OperationalError, Session
+from twistedkv.storage.mysql.url import parse
+
+_CAPABILITIES = struct.pack("<HBHHB", 0x8209, 45, 2, 8, 21)  # plugins for the login, but no TLS
+_GREETING = b"\n8.4.0\0\1\0\0\0saltsalt\0" + _CAPABILITIES + bytes(10) + b"saltsaltsalt\0mysql_native_password\0"
+
+
+class LoginTests(SynchronousTestCase):
+    """The server's packets wait in a pair of sockets."""
+
+    def test_clear_text(self) -> None:
+        """Without TLS, the password is only sent if the URL turns TLS off."""
+        for query, is_sent in {"": False, "?ssl-mode=disabled": True}.items():
+            ours, server = socket.socketpair()
+            with ours, server, closing(Session(parse(f"mysql://u:secret@h/db{query}"), "h", 1)) as session:
+                for number, packet in ((0, _GREETING), (2, b"\xfemysql_clear_password\0")):
+                    server.sendall(struct.pack("<HxB", len(packet), number) + packet)
+                server.shutdown(socket.SHUT_WR)
+                self.assertRaises(OperationalError, session.connect, ours)
+                self.assertEqual(b"secret" in server.recv(1 << 16), is_sent)
