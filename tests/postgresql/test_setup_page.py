@@ -19,7 +19,7 @@ class SetupPageTests(DocumentationCase):
         page = (ROOT / "docs" / "postgresql.md").read_text().replace("@db.example.com/kv", f"@/kv?{query}")
         with closing(connect(database.url)) as connection:
             connection.execute("CREATE ROLE admin LOGIN CREATEROLE CREATEDB")  # as in a managed service
-        setups = [block.code for block in blocks(page) if block.language == "sql"]
+        setups = [block.code for block in blocks(page.partition("## Connection")[0]) if block.language == "sql"]
         for name, setup in zip(("postgres", "kv"), setups, strict=True):
             with closing(connect(database.url.set(username="admin", database=name))) as connection:
                 for statement in setup.split(";\n"):

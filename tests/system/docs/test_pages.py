@@ -20,6 +20,7 @@ RUN_BY: Final = {
     "from-etcd.md": "tests/compat/tools/test_from_etcd_page.py",
     "install.md": "tests/install/test_packaging.py",
     "kubernetes.md": "tests/kubernetes/test_page.py",
+    "mysql.md": "tests/mysql/test_setup_page.py",
     "plugins.md": "tests/system/process/test_plugins.py",
     "postgresql.md": "tests/postgresql/test_setup_page.py",
     "security.md": "tests/system/cli/test_profiles.py",

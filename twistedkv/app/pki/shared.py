@@ -65,7 +65,7 @@ def shared_authority(database: LogDialect, directory: Path) -> Iterator[None]:
             elif stored is not None and not _is_later(directory, stored.certificate, stored.key, own > theirs):
                 raise CertificateFileError(
                     f"{certificate} differs from the CA in {database.display_url}, which clients trust; delete "
-                    f"{directory} to use that one, or see docs/postgresql.md"
+                    f"{directory} to use that one, or see docs/database-servers.md"
                 )
             yield
             if certificate.exists() and (used := (certificate.read_bytes(), key.read_bytes())) != stored:
