@@ -18,6 +18,7 @@ from sqlalchemy.exc import DBAPIError, InterfaceError, SQLAlchemyError
 from sqlalchemy.types import TypeEngine
 from twisted.logger import Logger
 
+from twistedkv.errors import MustStopError
 from twistedkv.storage.backend import BackendError, DatabaseInUseError, DatabaseUnavailableError, Size
 from twistedkv.storage.mysql import advice
 from twistedkv.storage.mysql.url import MySQLURL
@@ -54,6 +55,10 @@ _GALERA = ", wsrep_sync_wait = 7, wsrep_dirty_reads = OFF"  # otherwise a node a
 _TABLES = "FROM information_schema.tables WHERE table_schema = DATABASE() AND table_type = 'BASE TABLE'"
 
 _log = Logger()
+
+
+class ReplacedError(MustStopError):
+    """Another process owns the database. This one must not go on serving from its memory and its WAL."""
 
 
 class MySQL(Dialect):
@@ -186,7 +191,12 @@ class MySQL(Dialect):
             from twistedkv.storage.mysql.owner import Owner  # needs the driver
 
             owner = self._owner = self._owner or Owner(self.connect)
-            is_mine = self._wait_for(lambda: owner.claim(connection), wait_s)
+            is_mine = self._wait_for(lambda: owner.claim(connection), 0 if self._had_lock else wait_s)
+            if self._had_lock and not is_mine:  # unlike a lock, the row is never held by an old session of this process
+                raise ReplacedError(
+                    f"{self.display_url}: another process has taken over the database while this one was silent; give "
+                    "each member its own database, and run each member only once"
+                )
         else:
             self._end_lost_session(connection)
             is_mine = self.begin_session(connection, STATE_LOCK, wait_s)
