@@ -18,6 +18,7 @@ from sqlalchemy.exc import DBAPIError, InterfaceError, SQLAlchemyError
 from sqlalchemy.types import TypeEngine
 from twisted.logger import Logger
 
+from twistedkv.errors import MustStopError
 from twistedkv.storage.backend import BackendError, DatabaseInUseError, DatabaseUnavailableError, Size
 from twistedkv.storage.mysql import advice
 from twistedkv.storage.mysql.url import MySQLURL
@@ -54,6 +55,10 @@ _GALERA = ", wsrep_sync_wait = 7, wsrep_dirty_reads = OFF"  # otherwise a node a
 _TABLES = "FROM information_schema.tables WHERE table_schema = DATABASE() AND table_type = 'BASE TABLE'"
 
 _log = Logger()
+
+
+class ReplacedError(MustStopError):
+    """Another process owns the database. This one must not go on serving from its memory and its WAL."""
 
 
 class MySQL(Dialect):
@@ -131,7 +136,7 @@ class MySQL(Dialect):
         from twistedkv.storage.mysql.driver import Error, Session  # needs the driver
 
         location = replace(self.location, password=password or self.fresh_password() or self.location.password)
-        errors = []
+        errors: list[Exception] = []
         for server in (servers := self._servers):
             if errors and self._interrupted.is_set():
                 break
@@ -154,8 +159,10 @@ class MySQL(Dialect):
 
         settings = dict(session.execute("SHOW GLOBAL VARIABLES WHERE variable_name IN %s", advice.SETTINGS))
         session.settings, is_galera = settings, advice.is_galera(settings)
+        if is_galera:  # SHOW may cut it off
+            settings["wsrep_provider_options"] = session.execute("SELECT @@wsrep_provider_options")[0][0] or ""
         if writes:
-            if settings.get("read_only", "OFF") != "OFF":
+            if advice.is_read_only(settings):
                 raise OperationalError(1290, "the server is read-only")
             for reason in advice.refusals(settings):
                 raise BackendError(f"{self.display_url}: {reason}")
@@ -186,7 +193,12 @@ class MySQL(Dialect):
             from twistedkv.storage.mysql.owner import Owner  # needs the driver
 
             owner = self._owner = self._owner or Owner(self.connect)
-            is_mine = self._wait_for(lambda: owner.claim(connection), wait_s)
+            is_mine = self._wait_for(lambda: owner.claim(connection), 0 if self._had_lock else wait_s)
+            if self._had_lock and not is_mine:  # unlike a lock, the row is never held by an old session of this process
+                raise ReplacedError(
+                    f"{self.display_url}: another process has taken over the database while this one was silent; give "
+                    "each member its own database, and run each member only once"
+                )
         else:
             self._end_lost_session(connection)
             is_mine = self.begin_session(connection, STATE_LOCK, wait_s)
@@ -279,6 +291,9 @@ class MySQL(Dialect):
         session: Any = connection.connection.driver_connection
         connection.exec_driver_sql("DO 0" if self._ends_if_silent else f"SET SESSION wait_timeout = {STATE_SILENCE_S}")
         self._ends_if_silent = True
+        if self._owner is not None and not self._owner.is_kept(connection):
+            connection.invalidate()  # the next one has to claim the row, and finds out whether the data has changed
+            raise DatabaseInUseError(f"{self.display_url}: another process has taken over this database")
         if session.sent_bytes >= self._measure_at:  # without ANALYZE, which reads a few pages, the numbers are old
             connection.exec_driver_sql(f"ANALYZE LOCAL TABLE {', '.join(table.name for table in STATE)}").all()
             self._size_bytes = self.stored_bytes(connection)
