@@ -16,7 +16,7 @@ TRIAL := $(PY) -m twisted.trial
 # Tests with real processes mostly wait for them, so more of them run at a time than there are cores.
 TIER := $(TRIAL) -j 4
 # These measure how soon something happens, or how much CPU time it takes, so few of them run at a time.
-TIMED_TESTS := $(patsubst %,tests/long/test_%.py,alerts etcdctl_check idle lost_network outages services_outage standby)
+TIMED_TESTS := $(patsubst %,tests/long/test_%.py,alerts bucket etcdctl_check idle lost_network outages services_outage standby)
 UNTIMED_TESTS = $(filter-out $(TIMED_TESTS),$(shell find tests/long -name 'test_*.py' | sort))
 
 # What an installation copies; the package itself is used where it is.
@@ -51,7 +51,7 @@ check: .venv/.dev .venv/.protoc ## Check style, types and generated files.
 check-console: tools/console/node_modules ## Check style and types of the console's JavaScript. Needs Node.js and npm.
 	npm --prefix tools/console --silent run check
 
-test-system: .venv/.dev helm ## Test real processes and the manual's examples. Needs etcdctl, curl, faketime, Prometheus, nginx and dig.
+test-system: .venv/.dev helm seaweedfs ## Test real processes and the manual's examples. Needs etcdctl, curl, faketime, Prometheus, nginx and dig.
 	$(TIER) tests.system
 
 test-postgresql: .venv/.dev helm ## Test with PostgreSQL and PgBouncer.
@@ -63,7 +63,7 @@ test-console: .venv/.dev ## Test the console in Chromium.
 test-compat: .venv/.dev .venv/.protoc etcd ## Compare with three releases of etcd, and run clusters of both. Needs Go.
 	$(TRIAL) -j 6 tests.compat
 
-test-long: .venv/.dev etcd ## Run the long tests: chaos, crashes, soaks, upgrades and more comparisons with etcd.
+test-long: .venv/.dev etcd seaweedfs ## Run the long tests: chaos, crashes, soaks, upgrades and more comparisons with etcd.
 	$(PY) -m tests.support.released.program
 	$(TRIAL) -j 3 $(TIMED_TESTS); timed=$$?; $(TIER) $(UNTIMED_TESTS) && exit $$timed
 
@@ -87,6 +87,9 @@ etcd: .venv/.dev ## Build the releases of etcd that tests and benchmarks compare
 
 helm: .venv/.dev ## Install Helm for the tests of the chart with micromamba, unless it is there.
 	-$(PY) -m tests.support.chart
+
+seaweedfs: .venv/.dev ## Install SeaweedFS, an S3 server for the tests of backups, with micromamba, unless it is there.
+	-$(PY) -m tests.support.servers.s3
 
 hostile: .venv/.dev ## Attack a member in ten ways, and measure the effect on other clients.
 	$(PY) -m bench.hostile

@@ -257,3 +257,14 @@ groups:
           description: >-
             The members' logs say why backups fail, for example because --backup-dir is full or not writable. Until it
             is repaired, run `tkv snapshot save FILE`.
+
+      - alert: KVChangesNotBackedUp
+        expr: twistedkv_backup_changes_waiting_seconds > 60
+        for: 4m
+        labels:
+          severity: warning
+        annotations:
+          summary: The changes of {{ $labels.instance }} have not reached the backups for five minutes.
+          description: >-
+            The member's log says why, unless the directory or the bucket does not respond at all. A restore would lack
+            these changes. The member catches up by itself when --backup-dir works again.

@@ -9,6 +9,7 @@ DECLARED = [
     *PROJECT["dependencies"],
     *PROJECT["optional-dependencies"]["postgres"],
     *PROJECT["optional-dependencies"]["pyopenssl"],
+    *PROJECT["optional-dependencies"]["s3"],
 ]
 CONSTRAINTS = "\n".join(re.sub(r"(\[.*\])?>=([^,]+).*", r"==\2", each) for each in DECLARED)
 

@@ -24,11 +24,13 @@ certificates:
     name: ""
     kind: Issuer
 
-# Automatic backups, to an existing PersistentVolumeClaim that all pods can mount (ReadWriteMany).
+# Automatic backups, to an existing PersistentVolumeClaim that all pods can mount (ReadWriteMany), or to a bucket.
 backup:
   claim: ""
+  bucket: ""  # s3://BUCKET/PREFIX; the image needs twistedkv[s3]
+  secret: ""  # an existing Secret whose keys are variables, such as AWS_ACCESS_KEY_ID and AWS_ENDPOINT_URL
   every: 1h
-  keep: 24
+  keep: 24  # or a list such as 24,7d,4w
 
 # These need the Prometheus Operator.
 monitoring:

@@ -287,3 +287,13 @@ tests:
       - expr: *firing
         eval_time: 200m
         exp_samples: [{labels: '{alertname="KVBackupTooOld",job="kv"}', value: 1}]
+
+  - name: One member cannot reach the bucket, and the changes of another one wait for the usual time
+    interval: 1m
+    input_series:
+      - {series: 'twistedkv_backup_changes_waiting_seconds{job="kv",instance="a"}', values: 10+60x10}
+      - {series: 'twistedkv_backup_changes_waiting_seconds{job="kv",instance="b"}', values: 13+0x10}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 6m
+        exp_samples: [{labels: '{alertname="KVChangesNotBackedUp",job="kv",instance="a"}', value: 1}]

@@ -71,6 +71,14 @@ class MembersTests(ChartCase):
         third.restart()
         self.assertEqual(third.tkv("get", "greeting"), "greeting\nhello\n")
 
+    def test_a_bucket(self) -> None:
+        """The members get the bucket, the retention and the variables of the Secret; a claim beside it is refused."""
+        values = r"--set=backup.bucket=s3://b/kv,backup.secret=aws,backup.keep=24\,7d"
+        (container,) = render(values)["StatefulSet/kv"]["spec"]["template"]["spec"]["containers"]
+        self.assertLessEqual({"--backup-dir=s3://b/kv", "--backup-keep=24,7d"}, set(container["args"]))
+        self.assertEqual(container["envFrom"], [{"secretRef": {"name": "aws"}}])
+        self.assertRaises(ValueError, render, values, "--set=backup.claim=backups")
+
     def test_cert_manager_and_backups(self) -> None:
         """With Secrets like cert-manager's, members form a cluster, write backups, and replace a lost volume."""
         pods = self.pods(CERT_MANAGER, "--set=backup.claim=backups,backup.every=1s")

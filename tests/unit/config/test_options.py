@@ -244,6 +244,11 @@ class RefusalTests(_Case):
         self.assertEqual(self.load(heartbeat_interval="200").heartbeat_interval_ms, 200)
         self.assertIn("--election-timeout must be at least 1005", self.refusal(heartbeat_interval="201"))
 
+    def test_backup_bucket(self) -> None:
+        """A URL that is no bucket is refused at the start."""
+        for url in ("gs://bucket", "s3://", "s3://key:secret@bucket/kv"):
+            self.assertIn("s3://BUCKET/PREFIX", self.refusal(backup_dir=url))
+
     def test_backup_interval(self) -> None:
         """An interval of zero does not mean that there are no backups, so it is refused."""
         for interval in ("0s", "999ms"):

@@ -116,7 +116,7 @@ def _save_to_place(where: str, keep: Retention | None) -> None:
     from twistedkv.admin.servers import get_status
     from twistedkv.server.backup.archive import Archive, Backup
     from twistedkv.server.backup.place import BackupError, parts_of
-    from twistedkv.server.etcdfiles.saved import snapshot_status
+    from twistedkv.server.etcdfiles.saved import revision_of
     from twistedkv.server.snapshot.load import open_etcd_file
 
     async def download(channel: Channel) -> tuple[ResponseHeader, str]:
@@ -132,8 +132,8 @@ def _save_to_place(where: str, keep: Retention | None) -> None:
         file.flush()
         with file_errors(Status.INTERRUPTED), open_etcd_file(Path(f"/dev/fd/{file.fileno()}")) as saved:
             archive = Archive(folder)
-            revision = max(snapshot_status(saved, lambda done, total: None).revision, saved.compacted, 1)
-            backup = Backup(taken_s, revision, name, f"{header.member_id:x}", f"{header.cluster_id:x}", saved.series)
+            ids = f"{header.member_id:x}", f"{header.cluster_id:x}"
+            backup = Backup(taken_s, revision_of(saved), name, *ids, saved.series)
             file.seek(0)
             if name:
                 archive.write(name, parts_of(file))
@@ -326,9 +326,8 @@ def _time_ms(text: str) -> int:
 
 
 def _show_moment(found: Rebuilt) -> None:
-    moment = found.moment
-    same = f"--index {moment.last}" if moment.last else f"--rev {moment.revision}"
-    click.echo(f"The data is as of {moment}. For other members, use: --series {found.series} {same}", err=True)
+    same = f"--series {found.series} {found.moment.option}"
+    click.echo(f"The data is as of {found.moment}. For other members, use: {same}", err=True)
     if found.is_vague:
         text = "The next changes were shipped after a restart, without their exact times; --rev can restore them."
         click.echo(text, err=True)

@@ -105,7 +105,7 @@ def rebuilt(archive: Archive, target: Target, series: str, config: Config, progr
                 name = f"{archive.place}/{folder_of(span.series)}{piece.name}"
                 raise BackupError(f"cannot apply {name}: {error}") from error
             except BackupError as error:
-                raise BackupError(f"{error}; --index {replay.moment.last} restores {replay.moment}") from error
+                raise BackupError(f"{error}; {replay.moment.option} restores {replay.moment}") from error
             progress(file.size_bytes * done // len(pieces), file.size_bytes)
         replay.flush()
         moment, is_vague = replay.moment, replay.is_vague

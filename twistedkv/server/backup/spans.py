@@ -21,6 +21,11 @@ class Moment(NamedTuple):
         time = datetime.fromtimestamp(self.time_ms // 1000, UTC).astimezone()
         return f"{time:%Y-%m-%d %H:%M:%S} (revision {self.revision})"
 
+    @property
+    def option(self) -> str:
+        """The option of ``snapshot restore`` that names exactly this moment."""
+        return f"--index {self.last}" if self.last else f"--rev {self.revision}"
+
 
 class Target(NamedTuple):
     """The moment to restore: at most one field is set, and none for the newest moment."""
@@ -115,7 +120,7 @@ def _gap(spans: list[Span], span: Span) -> str:
     later = [each.start for each in spans[at + 1 :] if each.snapshots]
     text = "no snapshot comes before these changes"
     if earlier:
-        text = f"the changes after {earlier[-1]} are missing; --index {earlier[-1].last} restores that moment"
+        text = f"the changes after {earlier[-1]} are missing; {earlier[-1].option} restores that moment"
     return text + (f"; the backups continue at {later[0]}" if later else "")
 
 

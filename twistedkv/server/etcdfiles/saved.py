@@ -90,6 +90,11 @@ def snapshot_status(file: EtcdFile, progress: OnProgress) -> SnapshotStatus:
     return SnapshotStatus(int(crc), revision, len(live), file.size_bytes, file.storage_version)
 
 
+def revision_of(file: EtcdFile) -> int:
+    """The last revision of a database."""
+    return max(1, file.compacted, *(int.from_bytes(keys[-1][:8], "big") for keys, _ in file.leaves(KEYS)))
+
+
 def hash_kv_of(file: EtcdFile, revision: int = 0) -> HashKV:
     """The hash at ``revision``; 0 means the last one.
 
@@ -97,9 +102,7 @@ def hash_kv_of(file: EtcdFile, revision: int = 0) -> HashKV:
         CompactedError, FutureRevisionError: the file does not have this revision.
         SnapshotDamagedError: the file is damaged.
     """
-    current = max(1, file.compacted)
-    for keys, _ in file.leaves(KEYS):
-        current = max(current, int.from_bytes(keys[-1][:8], "big"))
+    current = revision_of(file)
     if revision > current:
         raise FutureRevisionError
     if 0 < revision < file.compacted:

@@ -173,7 +173,7 @@ class Shipper(PeriodicTask, Collector):
                 await propose_level(self._applier, self._requests.proposer, series=secrets.token_hex(8))
                 continue
             self._compared = series
-            if chain := covering(pieces, first - 1):
+            while self._batches and (chain := covering(pieces, self._batches[0].entries[0].index - 1)):
                 self._forget(chain[-1].last)
             if not (everything or self._is_due()) or not (batches := self._next_piece(pieces)):
                 break
@@ -183,7 +183,7 @@ class Shipper(PeriodicTask, Collector):
             if self._shipped != series or not any(each.first < first <= each.last + 1 for each in pieces):
                 self._check_snapshot()
             self._shipped = series
-            if not (everything or self._is_due()):
+            if not (everything or self._is_due()):  # saves a request
                 break
         self._error.clear()
 

@@ -101,14 +101,21 @@ spec:
             - --peer-trusted-ca-file=/etc/twistedkv/{{ $peer }}/ca.crt
             - --peer-cert-allowed-cn=twistedkv-peer
             {{- end }}
-            {{- if .Values.backup.claim }}
-            - --backup-dir=/var/backups/twistedkv
+            {{- if and .Values.backup.claim .Values.backup.bucket }}
+            {{- fail "set only one of backup.claim and backup.bucket" }}
+            {{- end }}
+            {{- if or .Values.backup.claim .Values.backup.bucket }}
+            - --backup-dir={{ .Values.backup.bucket | default "/var/backups/twistedkv" }}
             - --backup-every={{ .Values.backup.every }}
-            - --backup-keep={{ int .Values.backup.keep }}
+            - --backup-keep={{ .Values.backup.keep }}
             {{- end }}
             {{- range .Values.extraArgs }}
             - {{ quote . }}
             {{- end }}
+          {{- with .Values.backup.secret }}
+          envFrom:
+            - secretRef: {name: {{ quote . }}}
+          {{- end }}
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}

@@ -276,7 +276,7 @@ class ShippingTests(WiredCase):
             self.stop(alone)
             self.run_for(5.0)
         self.assertEqual(self.restored("--at", time), state)
-        self.assertIn("--series", self.refused("--rev", "4"))
+        self.assertIn("--series", self.refused("--rev", "2"))
         self.assertEqual(self.restored("--series", old["series"]), state)
 
     def test_different_moments_are_different_clusters(self) -> None:

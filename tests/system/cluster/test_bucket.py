@@ -1,0 +1,70 @@
+"""Backups in a real S3 server. One test, because the server takes seconds to start."""
+
+from __future__ import annotations
+
+import os
+
+from tests import ROOT
+from tests.support.clients.programs import TWISTEDKVCTL, run
+from tests.support.clustercase import ClusterCase
+from tests.support.servers.cluster import until
+from tests.support.servers.processes import TwistedkvProcess
+from tests.support.servers.s3 import PLACE, s3_client, start_s3
+from twistedkv.server.backup.archive import Archive
+from twistedkv.server.backup.bucket import UPLOAD_BYTES
+from twistedkv.server.backup.place import BackupError
+
+
+class BucketTests(ClusterCase):
+    def snapshot(self, *arguments: str, status: int = 0, **variables: str) -> str:
+        ended = run(TWISTEDKVCTL, ("snapshot", *arguments), {**os.environ, **variables}, ROOT)
+        output = (ended.stdout + ended.stderr).decode()
+        self.assertEqual((ended.status, "Traceback" in output), (status, False), output)
+        return output
+
+    def test_a_bucket(self) -> None:
+        """A member and all commands work with a bucket, large objects arrive whole, and mistakes are explained."""
+        start_s3(self)
+        self.check_large_objects()
+        self.cluster = self.cluster_of(TwistedkvProcess, options=("--backup-dir", PLACE), secure=False)
+        self.cluster.start()
+        (member,) = self.cluster.members
+        until("there is a snapshot", lambda: bool(Archive(PLACE).backups()))
+        self.cluster.ctl("put", "k", "first")
+        for target in (
+            ("s3://backups/manual", "--keep=1"),
+            ("s3://backups/manual/", "--keep=1"),
+            ("s3://backups/a.db",),
+        ):
+            self.snapshot("save", *target, "--endpoints", member.endpoint)
+        self.assertEqual(len(Archive("s3://backups/manual").backups()), 1)
+        self.assertEqual(*(self.snapshot("status", f"s3://backups/{each}").split()[:5] for each in ("manual", "a.db")))
+        self.cluster.ctl("put", "k", "second")
+        self.cluster.ctl("put", "k", "mistake")
+        member.stop()
+        self.assertIn("(revision 4)", self.snapshot("list", PLACE))
+
+        self.cluster = self.cluster_of(TwistedkvProcess)
+        (member,) = self.cluster.members
+        places = ("--initial-advertise-peer-urls", member.peer_url, "--data-dir", str(member.directory / "data"))
+        self.snapshot(
+            "restore", PLACE, "--rev=3", "--name", member.name, "--initial-cluster", member.initial_cluster, *places
+        )
+        member.start()
+        self.assertEqual(self.value_at(member, "k"), "second")
+
+        self.assertIn("create the bucket", self.snapshot("status", "s3://missing/a.db", status=1))
+        self.assertIn("AWS_SECRET_ACCESS_KEY", self.snapshot("list", PLACE, status=1, AWS_SECRET_ACCESS_KEY="wrong"))
+        self.assertIn("AWS_CA_BUNDLE", self.snapshot("list", PLACE, status=1, AWS_CA_BUNDLE=str(self.cluster.tls.ca)))
+
+    def check_large_objects(self) -> None:
+        def failing():
+            yield from parts
+            raise BackupError("the disk has failed")
+
+        archive, parts = Archive("s3://backups/large"), [os.urandom(UPLOAD_BYTES), b"end"]
+        archive.write("whole.gz", parts)
+        self.assertTrue(b"".join(archive.read("whole.gz")) == b"".join(parts))
+        self.assertRaises(BackupError, archive.write, "half.gz", failing())
+        self.assertEqual(archive.place.names(), ["whole.gz"])
+        self.assertFalse(s3_client().list_multipart_uploads(Bucket="backups").get("Uploads"))
