@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import shutil
 import signal
-import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from datetime import UTC, datetime
@@ -27,6 +26,11 @@ MAX_LOSS_S = 15
 LAG_S = 2  # a follower that steps in has applied a change this much later at most
 
 
+def now_s() -> float:
+    """The time of day, by which the members date their changes."""
+    return datetime.now(UTC).timestamp()
+
+
 def step(number: int) -> dict[bytes, bytes | None]:
     """The changes of one transaction; None deletes a key."""
     random = Random(number)
@@ -46,7 +50,7 @@ class DrillTests(ClusterCase):
         clients = [self.client(each) for each in self.cluster.members]
         while not stop.wait(0.01):
             number = len(self.sent_s)
-            self.sent_s.append(time.time())
+            self.sent_s.append(now_s())
             request = pb.TxnRequest(compare=[pb.Compare(key=b"count", target=pb.Compare.VERSION, version=number - 1)])
             for key, value in step(number).items():
                 change = (
@@ -57,10 +61,10 @@ class DrillTests(ClusterCase):
                 clients.append(clients.pop(0))
                 if stop.wait(0.05):
                     return
-            self.acknowledged_s.append(time.time())
+            self.acknowledged_s.append(now_s())
 
     def keep_writing(self, seconds: float) -> None:
-        end_s = time.time() + seconds
+        end_s = now_s() + seconds
         until("writes are acknowledged", lambda: self.acknowledged_s[-1] > end_s, seconds + 60)
 
     def restore(self, *options: str) -> None:
@@ -92,7 +96,7 @@ class DrillTests(ClusterCase):
             writing = thread.submit(self.write, stop)
             try:
                 self.keep_writing(3)
-                began_s = time.time()
+                began_s = now_s()
                 for signal_number in (signal.SIGCONT, signal.SIGSTOP, signal.SIGSTOP, signal.SIGCONT):
                     server.send_signal(signal_number)
                     self.keep_writing(5)
@@ -101,7 +105,7 @@ class DrillTests(ClusterCase):
                     self.keep_writing(1)
                     leader.start()
                 self.keep_writing(MAX_LOSS_S + Random().uniform(0, 10))
-                destroyed_s = time.time()
+                destroyed_s = now_s()
                 cluster.kill_all()
             finally:
                 stop.set()

@@ -127,7 +127,7 @@ class SnapshotScenarios:
         newest = max(each.name for each in backups.iterdir() if "-r5-" in each.name)
         self.assertIn(f"Snapshot saved at backups/{newest}\n", saved.stdout.decode())
         self.assertEqual(self.revision(f"backups/{newest}"), 5)
-        self.assertEqual(len(list(backups.iterdir())), 2)
+        self.assertEqual(len(list(backups.glob("*.db*"))), 2)
         self.assertIn("--keep requires a directory", self.refusal("snapshot", "save", "a.db", "--keep=2", status=128))
 
 

@@ -91,9 +91,9 @@ class Archive:
 
     # --- the content of every object passes through these two methods -------------------------------------
 
-    def write(self, name: str, parts: Iterable[bytes]) -> None:
-        """Store an object, compressed if its name says so."""
-        self.place.write(name, _compressed(parts) if name.endswith(_COMPRESSED) else parts)
+    def write(self, name: str, parts: Iterable[bytes], reread: bool = True) -> None:
+        """Store an object, compressed if its name says so; see :meth:`Place.write`."""
+        self.place.write(name, _compressed(parts) if name.endswith(_COMPRESSED) else parts, reread)
 
     def read(self, name: str) -> Iterator[bytes]:
         """The content that :meth:`write` was given. Damage may show only after the last part."""
@@ -122,7 +122,7 @@ class Archive:
         name = "-".join(filter(None, words)) + self._ending
         self.write(name, parts)
         if backup.series:
-            self.place.write(folder_of(backup.series) + Base(index, int(done_s * 1000), name).name, ())
+            self.place.write(folder_of(backup.series) + Base(index, int(done_s * 1000), name).name, (), reread=False)
         return backup._replace(name=name, taken_s=int(backup.taken_s))
 
     def changes(self, series: str, first: int = 0) -> tuple[list[Base], list[Piece]]:
@@ -143,8 +143,8 @@ class Archive:
 
         Backups with a later time stay: the clock was wrong when they were written, or is wrong now.
         """
-        own, surplus = [], []
-        for each in self._snapshots():
+        found, own, surplus = self._snapshots(), [], []
+        for each in found:
             if each.cluster != newest.cluster:
                 continue
             if not each.name.endswith(INCOMPLETE):
@@ -155,7 +155,8 @@ class Archive:
         kept = {*recent, *_last_of_each(own, _DAY_S, keep.days), *_last_of_each(own, _WEEK_S, keep.weeks)}
         surplus += [each.name for each in own if each not in kept]
         if newest.series:
-            surplus += self._surplus_changes(newest.series, {each.name for each in recent}, set(surplus))
+            remaining = {each.name for each in found}.difference(surplus)
+            surplus += self._surplus_changes(newest, {each.name for each in recent}, remaining)
         errors = []
         for name in surplus:
             try:
@@ -167,14 +168,16 @@ class Archive:
         if errors:
             raise errors[0]
 
-    def _surplus_changes(self, series: str, recent: set[str], deleted: set[str]) -> list[str]:
+    def _surplus_changes(self, newest: Backup, recent: set[str], remaining: set[str]) -> list[str]:
         """The bases of deleted snapshots, and the pieces before all recent ones."""
-        folder = folder_of(series)
-        bases, _ = self.changes(series, 10**19)
+        folder = folder_of(newest.series)
+        bases, _ = self.changes(newest.series, 10**19)
+        # Not those of later snapshots, which another member may have written just now.
+        gone = [each.name for each in bases if each.snapshot not in remaining and each.snapshot < newest.name]
         needed = min((each.last for each in bases if each.snapshot in recent), default=0)
         # The last piece before a base stays, so that members can tell that the log has arrived up to there.
         old = [name for name in self.place.names(folder) if (piece := _piece(name)) and piece.last <= needed][:-1]
-        return [folder + name for name in (*(each.name for each in bases if each.snapshot in deleted), *old)]
+        return [folder + name for name in (*gone, *old)]
 
     def _snapshots(self) -> list[Backup]:
         found = []
@@ -208,7 +211,7 @@ def _last_of_each(backups: list[Backup], period_s: int, count: int) -> list[Back
 def _compressed(parts: Iterable[bytes]) -> Iterator[bytes]:
     """Each part as a gzip member. What hardly shrinks, such as encrypted values, is only stored, to save CPU time."""
     for part in parts:
-        sample = part[len(part) // 2 :][:_SAMPLE_BYTES]
+        sample = part[len(part) // 2 : len(part) // 2 + _SAMPLE_BYTES]
         yield zlib.compress(part, int(len(zlib.compress(sample, 1)) < 0.8 * len(sample)), _GZIP)
 
 

@@ -70,7 +70,7 @@ class Bucket:
             found = self._client.list_objects_v2(Bucket=self._bucket, Prefix=key, MaxKeys=1).get("Contents", ())
         return next((each["Size"] for each in found if each["Key"] == key), None)
 
-    def write(self, name: str, parts: Iterable[bytes]) -> None:
+    def write(self, name: str, parts: Iterable[bytes], reread: bool = True) -> None:
         digest = hashlib.sha256()
 
         def bodies() -> Iterator[dict[str, Any]]:
@@ -79,7 +79,7 @@ class Bucket:
                 if len(body) >= UPLOAD_BYTES:
                     yield _with_checksum(body)
                     body = bytearray()
-                digest.update(part)
+                digest.update(part if reread else b"")
                 body += part
             yield _with_checksum(body)
 
@@ -90,7 +90,7 @@ class Bucket:
                 self._client.put_object(**self._key(name), **first)
             else:
                 self._upload(name, chain([first], rest))
-        if digest_of(self.read(name)) != digest.digest():
+        if reread and digest_of(self.read(name)) != digest.digest():
             self.delete(name)
             raise BackupError(f"{self} returns other data than was written; check the server")
 

@@ -55,7 +55,8 @@ def write_piece(archive: Archive, series: str, member_id: int, config: Config, b
             records.append(pack(time_ms, term, kind, len(data)))
             contents.append(data)
     data = b"".join(contents)
-    archive.write(name, [b"".join(records), *(data[at : at + PART_BYTES] for at in range(0, len(data), PART_BYTES))])
+    parts = [b"".join(records), *(data[at : at + PART_BYTES] for at in range(0, len(data), PART_BYTES))]
+    archive.write(name, parts, reread=False)  # reading each change back would cost as much CPU time as writing it
 
 
 def read_piece(archive: Archive, series: str, piece: Piece) -> tuple[dict[str, int], Iterator[tuple[Entry, int]]]:

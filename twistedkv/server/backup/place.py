@@ -41,8 +41,12 @@ class Place(Protocol):
     def size(self, name: str) -> int | None:
         """The bytes that an object takes; None if it does not exist."""
 
-    def write(self, name: str, parts: Iterable[bytes]) -> None:
-        """Store an object durably, and verify it by reading it back. Nobody ever reads a part of it."""
+    def write(self, name: str, parts: Iterable[bytes], reread: bool = True) -> None:
+        """Store an object durably, and verify it. Nobody ever reads a part of it.
+
+        Args:
+            reread: if false, a checksum that the server verifies is enough.
+        """
 
     def read(self, name: str) -> Iterator[bytes]:
         """The content of an object, in parts."""
@@ -71,7 +75,7 @@ class Directory:
             return (self.path / name).stat().st_size
         return None
 
-    def write(self, name: str, parts: Iterable[bytes]) -> None:
+    def write(self, name: str, parts: Iterable[bytes], reread: bool = True) -> None:
         path, incomplete = self.path / name, self.path / (name + INCOMPLETE)
         with explained(self.path):
             for folder in reversed(Path(name).parents[:-1]):

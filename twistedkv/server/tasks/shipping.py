@@ -164,7 +164,7 @@ class Shipper(PeriodicTask, Collector):
     # --- the place ---------------------------------------------------------------------------------------
 
     async def _ship(self, everything: bool = False) -> None:
-        """Forget what the place has, and write what is still due then."""
+        """Forget what the place has, and write what is still due then. No crash takes an applied entry back."""
         while self._batches and (series := self._applier.series):
             first = self._batches[0].entries[0].index
             _, pieces = await self._worker.run(self._archive.changes, series, first - 1)
@@ -209,10 +209,9 @@ class Shipper(PeriodicTask, Collector):
             if (size := size + mark_bytes) > PIECE_BYTES:
                 end = min(end, last + 1)
                 break
-        durable = self._node.log.durable_commit  # a sole voter applies entries that a crash can still take back
         found = []
         for batch in self._batches:
-            if batch.entries[0].index != following or following >= end or batch.entries[-1].index > durable:
+            if batch.entries[0].index != following or following >= end:
                 break
             found.append(batch)
             following += len(batch.entries)

@@ -13,7 +13,7 @@ from random import Random
 from tests.support.clirunner import CliRunner, Result
 from tests.support.station import HeldWorker, Station
 from tests.support.storage.databases import sqlite_at
-from tests.support.wires import WiredCase
+from tests.support.wires import WiredCase, founder
 from twistedkv.cli.main import main
 from twistedkv.config.load import load_config
 from twistedkv.pb import rpc_pb2 as pb
@@ -51,6 +51,7 @@ class ShippingTests(WiredCase):
         self.place = Path(self.mktemp()).absolute()
         self.place.mkdir()
         self.tasks: dict[int, tuple[Shipper, AutoBackup]] = {}
+        self.threads: dict[int, HeldWorker] = {}
         self.random = Random(1)
 
     def started(self, size: int = 3, **options: str) -> Station:
@@ -65,7 +66,8 @@ class ShippingTests(WiredCase):
 
     def ship(self, station: Station) -> None:
         backup = AutoBackup(station.member, HeldWorker())
-        self.tasks[station.member_id] = Shipper(station.member, HeldWorker(), backup.check_changes), backup
+        thread = self.threads[station.member_id] = HeldWorker()
+        self.tasks[station.member_id] = Shipper(station.member, thread, backup.check_changes), backup
         for task in self.tasks[station.member_id]:
             task.startService()
 
@@ -249,11 +251,54 @@ class ShippingTests(WiredCase):
         self.stop(alone)
         self.assertEqual(self.restored(), state)
         self.restart(alone)
-        self.put(2, 1.0)
+        self.put(1, 1.0)
+        time = self.now()
+        self.put(1, 1.0)
         self.crash(alone)
         self.restart(alone)
         self.put(1, 11.0)
         self.assertEqual((self.restored(), len(self.spans())), (self.state(), 1))
+        self.assertIn("exact times", self.restore("--at", time).output)
+
+    def test_a_place_that_hangs(self) -> None:
+        """Clients are served, another member ships their changes, and a stop does not wait for long."""
+        leader = self.started()
+        self.threads[leader.member_id].held = True
+        self.put(3, 14.0)
+        self.assertEqual(self.restored(), self.state())
+        stopping = self.tasks[leader.member_id][0].stopService()
+        self.until(lambda: stopping.called, shipping.STOP_S + 0.1)
+
+    def test_separate_directories(self) -> None:
+        """Members that do not share a directory each ship all changes."""
+        founders = [founder(each) for each in (1, 2, 3)]
+        places = [self.place / str(each.id) for each in founders]
+        for each, place in zip(founders, places, strict=True):
+            place.mkdir()
+            self.start(self.station(each.id, founders, backup_dir=str(place), **OPTIONS))
+        self.done(self.leader().propose(level_entry(2, "f" * 16)))
+        for station in self.running():
+            self.ship(station)
+        self.put(1, 15.0)
+        self.put(1, 14.0)
+        for place in places:
+            self.place = place
+            self.assertEqual(self.restored(), self.state())
+
+    def test_the_cluster_version(self) -> None:
+        """It decides on transactions that read a future revision, although snapshots hide it from etcd."""
+        for version, revision in (("3.6.0", 2), ("3.7.0", 1)):
+            self.directory = Path(self.mktemp()) / version
+            (alone,) = self.cluster(1, backup_dir=str(self.place), **OPTIONS)
+            self.done(self.leader().propose(InternalRaftRequest(cluster_version_set={"ver": version})))
+            self.ship(alone)
+            self.run_for(1.0)
+            operations = [{"request_put": {"key": b"k"}}, {"request_range": {"key": b"k", "revision": 99}}]
+            self.done(alone.propose(InternalRaftRequest(txn={"success": operations})))
+            self.run_for(11.0)
+            self.assertEqual(self.restored()["revisions"][0], revision)
+            self.stop(alone)
+            self.run_for(1.0)
 
     def test_another_history(self) -> None:
         """A member that has gone back in time begins a new series, and both histories can be restored."""
