@@ -21,7 +21,7 @@ from tests.support.cache import build_once, cached
 from tests.support.conda import install
 from tests.support.servers.case import ServerCase
 from tests.support.servers.cluster import until
-from tests.support.servers.processes import TLSFiles, free_ports
+from tests.support.servers.processes import ServerFailed, TLSFiles, free_ports
 
 PLACE: Final = "s3://backups/kv"
 _INSTALLED: Final = cached("seaweedfs")
@@ -47,6 +47,7 @@ def start_s3(case: ServerCase) -> subprocess.Popen[bytes]:
     ca, certificate, key, *_ = map(str, astuple(tls))
     options = {
         **ports,
+        "master.peers": "none",  # saves the 15 s of an election
         **dict.fromkeys(("ip", "ip.bind", "s3.ip.bind"), "127.0.0.1"),
         "dir": directory,
         "master.telemetry": "false",
@@ -85,8 +86,8 @@ def start_s3(case: ServerCase) -> subprocess.Popen[bytes]:
             if not client.list_buckets()["Buckets"]:
                 client.create_bucket(Bucket="backups")
             return bool(client.put_object(Bucket="backups", Key="ready", Body=b"yes"))
-        except (BotoCoreError, ClientError):
-            return False
+        except (BotoCoreError, ClientError) as error:
+            raise ServerFailed(str(error)) from error
 
     until("SeaweedFS takes objects", takes_objects, 120)
     return server
@@ -94,7 +95,7 @@ def start_s3(case: ServerCase) -> subprocess.Popen[bytes]:
 
 def s3_client() -> Any:
     """A client for the server of :func:`start_s3`."""
-    return Session().client("s3", config=Config(retries={"total_max_attempts": 1}))
+    return Session().client("s3", config=Config(retries={"total_max_attempts": 1}, request_checksum_calculation="when_required"))
 
 
 if __name__ == "__main__" and _find() is None:

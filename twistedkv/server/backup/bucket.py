@@ -20,8 +20,7 @@ from twistedkv.server.backup.place import PART_BYTES, BackupError, digest_of
 
 SCHEME: Final = "s3://"
 UPLOAD_BYTES: Final = 8 << 20  # in one request; S3 takes 10,000 of them for an object, and each needs at least 5 MiB
-CONNECT_TIMEOUT_S: Final = 5
-READ_TIMEOUT_S: Final = 30
+TIMEOUT_S: Final = 30  # without progress; the limit for connecting also holds while a body is sent
 ATTEMPTS: Final = 2  # of each request; a member tries again later anyway
 
 _KEYS: Final = "check AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or the role of this machine"
@@ -127,8 +126,8 @@ class Bucket:
         from botocore.config import Config
 
         config = Config(
-            connect_timeout=CONNECT_TIMEOUT_S,
-            read_timeout=READ_TIMEOUT_S,
+            connect_timeout=TIMEOUT_S,
+            read_timeout=TIMEOUT_S,
             retries={"mode": "standard", "total_max_attempts": ATTEMPTS},
             request_checksum_calculation="when_required",  # many other servers reject AWS's newer checksums
             response_checksum_validation="when_required",

@@ -45,6 +45,7 @@ MAX_BYTES: Final = 64 << 20
 
 _ENTRY_BYTES: Final = 160  # memory of an entry without its data
 _BATCH_BYTES: Final = 240
+_new: Final = tuple.__new__  # creates a NamedTuple in half the time
 
 _log = Logger()
 
@@ -124,7 +125,7 @@ class Shipper(PeriodicTask, Collector):
             self._last = last
             time_s, is_replayed = self._times.time_of(last)
             time_ms = int(time_s * (-1000 if is_late or is_replayed else 1000))
-            self._batches.append(Applied(log.slice(first, last), time_ms, applier.store.revision))
+            self._batches.append(_new(Applied, (log.slice(first, last), time_ms, applier.store.revision)))
 
     def _mark(self) -> None:
         """Record the age and the size of the new batches."""
