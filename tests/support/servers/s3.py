@@ -95,7 +95,9 @@ def start_s3(case: ServerCase) -> subprocess.Popen[bytes]:
 
 def s3_client() -> Any:
     """A client for the server of :func:`start_s3`."""
-    return Session().client("s3", config=Config(retries={"total_max_attempts": 1}, request_checksum_calculation="when_required"))
+    return Session().client(
+        "s3", config=Config(retries={"total_max_attempts": 1}, request_checksum_calculation="when_required")
+    )
 
 
 if __name__ == "__main__" and _find() is None:

@@ -25,7 +25,6 @@ class BucketTests(ClusterCase):
     def test_a_bucket(self) -> None:
         """A member and all commands work with a bucket, large objects arrive whole, and mistakes are explained."""
         start_s3(self)
-        self.check_large_objects()
         self.cluster = self.cluster_of(TwistedkvProcess, options=("--backup-dir", PLACE), secure=False)
         self.cluster.start()
         (member,) = self.cluster.members
@@ -56,6 +55,7 @@ class BucketTests(ClusterCase):
         self.assertIn("create the bucket", self.snapshot("status", "s3://missing/a.db", status=1))
         self.assertIn("AWS_SECRET_ACCESS_KEY", self.snapshot("list", PLACE, status=1, AWS_SECRET_ACCESS_KEY="wrong"))
         self.assertIn("AWS_CA_BUNDLE", self.snapshot("list", PLACE, status=1, AWS_CA_BUNDLE=str(self.cluster.tls.ca)))
+        self.check_large_objects()  # last, because SeaweedFS holds up large uploads in its first 15 s
 
     def check_large_objects(self) -> None:
         def failing():
