@@ -27,6 +27,7 @@ _MAX_LAG: Final = 5000  # entries
 _MIN_LEADER_CHANGES: Final = 3
 _HOUR_S: Final = 3600.0
 _MAX_BACKUP_INTERVALS: Final = 2
+_MAX_CHANGES_WAIT_S: Final = 60
 # What a member of twistedkv applies without its database. Source: server/persistence/database.py
 MAX_WAITING_ROWS: Final = 50_000
 MAX_WAITING_BYTES: Final = 64 << 20
@@ -344,6 +345,9 @@ def _check_load(facts: ClusterFacts) -> Iterator[Finding]:
 def _check_backups(facts: ClusterFacts) -> Iterator[Finding]:
     ages_s: list[float] = []
     for each in facts.members:
+        if (waiting_s := each.metrics.get("twistedkv_backup_changes_waiting_seconds", 0)) > _MAX_CHANGES_WAIT_S:
+            text = f"the changes of {each.name} have not reached the backups for {_age_text(waiting_s)}"
+            yield Finding(Level.WARNING, text, f"The log of {each.name} says why")
         every_s = each.metrics.get("twistedkv_backup_interval_seconds", 0)
         if not every_s:
             continue

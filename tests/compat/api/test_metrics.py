@@ -23,6 +23,7 @@ NOT_IN_3_5 = {  # of a member alone: since which release of etcd
     "etcd_server_request_duration_seconds": "3.7",
 }
 OWN = {  # without TLS and peers
+    "twistedkv_auto_compaction_retention",
     "twistedkv_build_info",
     "twistedkv_reactor_longest_turn_cpu_seconds",
     "twistedkv_reactor_slow_turns_total",

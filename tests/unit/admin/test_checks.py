@@ -262,3 +262,5 @@ class CheckTests(SynchronousTestCase):
         late, missing = self.found(backed_up(1, -10_800.0), backed_up(2, 0.0), member(3))
         self.assertIn("the newest automatic backup of m1 is 3h old; --backup-every is 1h", late)
         self.assertIn("of m2 does not exist", missing)
+        waiting = [member(n, probe_of({"twistedkv_backup_changes_waiting_seconds": s})) for n, s in ((1, 20), (2, 180))]
+        self.assertIn("of m2", self.found_one(*waiting, member(3)))

@@ -169,7 +169,7 @@ async def start_member(
 
     # Serve clients.
     v2_metrics = V2Metrics(applier.v2.counters, applier.v2.hub)
-    for collector in (dates, peer_metrics, MemberMetrics(member, reconfiguration), v2_metrics):
+    for collector in (dates, keeper, peer_metrics, MemberMetrics(member, reconfiguration), v2_metrics):
         metrics.include(collector)
     audit = None
     if config.audit_log:

@@ -9,15 +9,18 @@ The register is begun by the first command that needs it, or when the CA is due.
 from __future__ import annotations
 
 import secrets
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from typing import Any, Final
 
 from cryptography import x509
+from prometheus_client.metrics_core import Metric
+from prometheus_client.registry import Collector
 from twisted.internet.defer import CancelledError, Deferred, DeferredLock, succeed
 from twisted.logger import Logger
 
-from twistedkv.app.pki.authority import issuers_among, read_keys
+from twistedkv.app.pki.authority import CertificateFileError, issuers_among, read_keys
 from twistedkv.app.pki.options import why_not_managed
 from twistedkv.app.pki.others import OtherMembers, refusal
 from twistedkv.app.pki.ownfiles import OwnFiles, signer_of
@@ -29,6 +32,7 @@ from twistedkv.protocols.tls.certificates import common_name, key_id
 from twistedkv.protocols.tls.issued import CA_NAME, DER, PEER_NAME, SERVER_NAME
 from twistedkv.protocols.tls.layer import ReloadingContext
 from twistedkv.server.member import Member
+from twistedkv.server.metrics.metrics import single
 from twistedkv.server.peersite import PeerSite
 from twistedkv.server.repeatederror import RepeatedError
 from twistedkv.server.tasks.clusterversion import propose_level
@@ -62,7 +66,7 @@ def described(certificate: x509.Certificate, member: MemberInfo | None = None) -
     )
 
 
-class Keeper(PeriodicTask):
+class Keeper(PeriodicTask, Collector):
     """Start it when the member has caught up with the log; an older register could name a CA that was dropped.
 
     Args:
@@ -114,6 +118,13 @@ class Keeper(PeriodicTask):
         """Stop, without waiting for the other members."""
         super().stopService()
         self._stepping.cancel()
+
+    def collect(self) -> Iterator[Metric]:
+        """A metric that only a member with certificates from twistedkv has."""
+        with suppress(CertificateFileError, OSError):  # the next step logs it
+            if not self._why_not():
+                text = "Whether this member has the CA's key, with which it renews its certificates."
+                yield single("twistedkv_certificate_renewal_enabled", "gauge", text, self.files.can_renew)
 
     def saw(self, certificate: bytes) -> None:
         """A client has connected with this certificate, in DER. That is how the register learns what is in use."""

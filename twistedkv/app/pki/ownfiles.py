@@ -69,9 +69,14 @@ class OwnFiles:
             if issuer := self.issuer(signer_of(authorities, stage, for_client=pair is files.client)):
                 reissue(pair, issuer, now, self._days)
 
+    @property
+    def can_renew(self) -> bool:
+        """Whether this member has a CA's key."""
+        return self._files.ca.key.exists()
+
     def renew(self, now: datetime) -> None:
-        """Renew the own certificates that are due, if this member has a CA's key."""
-        if self._files.ca.key.exists():
+        """Renew the own certificates that are due, if that is possible."""
+        if self.can_renew:
             ensure_certificates(self._home, now=lambda: now, days=self._days)
 
     def revoke(self, keys: Collection[str]) -> None:

@@ -14,33 +14,50 @@ import click
 from twistedkv.admin.checks import examine
 from twistedkv.admin.facts import Finding, Level, collect_facts
 from twistedkv.admin.hashes import compare_data
+from twistedkv.admin.production import examine_production
 from twistedkv.cli.command import Command
 from twistedkv.cli.output import show
 from twistedkv.cli.session import connected
 from twistedkv.cli.terminal import is_rich, styled
 from twistedkv.cli.v2.client import has_v2_keys
+from twistedkv.client import methods
 from twistedkv.client.transport.channel import Channel
+from twistedkv.errors import KVError
+from twistedkv.pb.rpc_pb2 import AuthStatusRequest
 
 _COLOURS: Final = {Level.OK: "green", Level.WARNING: "yellow", Level.PROBLEM: "red"}
 _INDENT: Final = " " * 9
 
 
 @click.command(cls=Command)
+@click.option("--production", is_flag=True, help="Also list what the cluster lacks for production use.")
 @connected
-async def doctor(channel: Channel) -> int:
+async def doctor(channel: Channel, production: bool = False) -> int:
     """Check the cluster for problems and suggest fixes.
 
     Checks members, standbys, leader, versions, alarms, quota, clocks, certificates, disk latency and automatic backups,
     and whether all members have the same data. The exit status is 1 if there is a problem, and 0 if there are only
     warnings.
+
+    With --production, it is also a problem if one of these is missing: automatic backups, compaction, users,
+    encryption, a third member or a standby, and certificates that are renewed.
     """
     facts = await collect_facts(channel)
     endpoint = next((each.endpoints[0] for each in facts.members if each.status is not None), None)
     if endpoint is not None:
         facts = replace(facts, has_v2_keys=await has_v2_keys(channel, endpoint))
     findings = [*examine(facts), *await compare_data(channel, facts.members)]
+    if production:
+        findings += examine_production(facts, has_users=await _has_users(channel))
     show(None, _finding_lines(findings), [each.fields for each in findings])
     return int(any(each.level is Level.PROBLEM for each in findings))
+
+
+async def _has_users(channel: Channel) -> bool | None:
+    try:
+        return (await channel.unary(methods.AUTH_STATUS, AuthStatusRequest())).enabled
+    except KVError:
+        return None
 
 
 def _finding_lines(findings: Sequence[Finding]) -> Iterator[str]:

@@ -31,6 +31,7 @@ class MemberMetrics(Collector):
         writable = not (wal.writer.failure or database.failure or database.stalled_s)
         store, lessor, counts = applier.store, applier.lessor, applier.executor.counts
         hub, leases, reads, size = requests.hub, requests.leases, requests.reads, requests.quota.size
+        retention = member.config.auto_compaction_retention
         for name, text, value in (
             ("etcd_server_has_leader", "1 if this member knows a leader.", member.leader != 0),
             ("etcd_server_is_leader", "1 if this member is the leader.", member.is_leader),
@@ -45,6 +46,7 @@ class MemberMetrics(Collector):
             ("etcd_mvcc_db_total_size_in_use_in_bytes", "Bytes of the database that are in use.", size.in_use),
             ("etcd_mvcc_db_open_read_transactions", "Database reads in progress.", database.open_reads),
             ("twistedkv_storage_accepts_changes", "0 while the WAL or the database cannot be written.", writable),
+            ("twistedkv_auto_compaction_retention", "Seconds or revisions of history; 0 keeps all.", retention),
             ("etcd_debugging_mvcc_keys_total", "Number of keys.", len(store.index)),
             ("etcd_debugging_mvcc_current_revision", "Current revision.", store.revision),
             ("etcd_debugging_mvcc_compact_revision", "Revision of the last compaction.", store.compacted),

@@ -19,7 +19,9 @@ _REST: Final = r"/(?P<database>[^/?@]+)(\?(?P<query>[^@]*))?"
 _LOGIN: Final = r"((?P<user>[^:/]*)(:(?P<password>.*))?@)?"
 _KINE: Final = re.compile(rf"{_LOGIN}(tcp\((?P<servers>[^()@]*)\)|unix\((?P<socket>/[^()]+)\)){_REST}", re.DOTALL)
 _USUAL: Final = re.compile(rf"{_LOGIN}(?P<servers>[^/?@()]*){_REST}", re.DOTALL)
-_SERVER: Final = re.compile(r"(\[(?P<address>[\w:.%]+)\]|(?P<name>([\w-]{1,63}(\.|(?![\w-])))*))(:(?P<port>[0-9]{1,5}))?")
+_SERVER: Final = re.compile(
+    r"(\[(?P<address>[\w:.%]+)\]|(?P<name>([\w-]{1,63}(\.|(?![\w-])))*))(:(?P<port>[0-9]{1,5}))?"
+)
 _KINE_TLS: Final = {"true": "verify_identity", "false": "disabled", "skip-verify": "required", "preferred": "preferred"}
 _PARAMETERS: Final = ("ssl-mode", "ssl-ca", "ssl-cert", "ssl-key", "unix-socket")
 _IGNORED: Final = (  # those of kine's driver that have no effect here

@@ -1,0 +1,70 @@
+"""What a cluster lacks for production."""
+
+from dataclasses import replace
+from datetime import UTC, datetime
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.unit.admin.test_checks import member, probe_of
+from twistedkv.admin.facts import ClusterFacts, Level
+from twistedkv.admin.probe import STANDBY_WAITS
+from twistedkv.admin.production import examine_production
+from twistedkv.client.transport.endpoints import Endpoint
+
+_NOW = datetime(2026, 1, 2, tzinfo=UTC)
+_TOPICS = ("backups", "compaction", "users", "encryption", "redundancy", "certificates")
+_READY = {
+    "twistedkv_backup_interval_seconds": 3600,
+    "twistedkv_auto_compaction_retention": 1000,
+    "twistedkv_encryption_enabled": 1,
+    "twistedkv_certificate_renewal_enabled": 1,
+}
+
+
+def ready(number, **changes):
+    """A member that lacks nothing, but for these changes of its metrics; None removes one."""
+    return member(number, probe_of({name: value for name, value in (_READY | changes).items() if value is not None}))
+
+
+class ProductionTests(SynchronousTestCase):
+    def lacking(self, *members, has_users=True, **facts):
+        """The levels of the findings that are not OK, by topic."""
+        findings = examine_production(ClusterFacts(_NOW, members, **facts), has_users=has_users)
+        found = {topic: each for topic, each in zip(_TOPICS, findings, strict=True) if each.level is not Level.OK}
+        self.assertTrue(all(each.advice for each in found.values()))
+        return {topic: each.level.value for topic, each in found.items()}
+
+    def test_one_member_lacks_something(self):
+        """Each setting is needed on every voter, and has its own finding."""
+        lately = {"etcd_debugging_mvcc_db_compaction_last": _NOW.timestamp() - 300}
+        for changes, expected in (
+            ({}, {}),
+            ({"twistedkv_backup_interval_seconds": None}, {"backups": "problem"}),
+            ({"twistedkv_auto_compaction_retention": 0}, {"compaction": "problem"}),
+            ({"twistedkv_auto_compaction_retention": 0, **lately}, {"compaction": "warning"}),
+            ({"twistedkv_encryption_enabled": None}, {"encryption": "problem"}),
+            ({"twistedkv_encryption_pending": 1}, {"encryption": "warning"}),
+            ({"twistedkv_certificate_renewal_enabled": 0}, {"certificates": "problem"}),
+            ({"twistedkv_certificate_renewal_enabled": None}, {"certificates": "warning"}),
+        ):
+            self.assertEqual(self.lacking(ready(1), ready(2), ready(3, **changes)), expected, changes)
+        plain = replace(ready(3), endpoints=[Endpoint.parse("http://10.0.0.3:2379")])
+        self.assertEqual(self.lacking(ready(1), ready(2), plain), {"certificates": "problem"})
+
+    def test_users(self):
+        """Disabled authentication is a problem, and no answer about it a warning."""
+        for has_users, level in ((False, "problem"), (None, "warning")):
+            self.assertEqual(self.lacking(ready(1), ready(2), ready(3), has_users=has_users), {"users": level})
+
+    def test_redundancy(self):
+        """Three voters or a standby are enough. A learner does not count, and needs no backups."""
+        learner = replace(ready(3, twistedkv_backup_interval_seconds=None), is_learner=True)
+        self.assertEqual(self.lacking(ready(1), ready(2), learner), {"redundancy": "problem"})
+        self.assertEqual(self.lacking(ready(1)), {"redundancy": "problem"})
+        self.assertEqual(self.lacking(ready(1), standbys={Endpoint.parse("https://b:2379"): STANDBY_WAITS}), {})
+
+    def test_no_metrics(self):
+        """Without metrics, nothing is called good that they would show."""
+        members = [replace(ready(number), probe=None) for number in (1, 2, 3)]
+        findings = examine_production(ClusterFacts(_NOW, members), has_users=True)
+        self.assertEqual([each.level for each in findings], [Level.WARNING, Level.OK, Level.OK])

@@ -1,0 +1,104 @@
+"""Checks what a cluster lacks for production use. What is missing is a problem; what cannot be told is a warning."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+from twistedkv.admin.facts import ClusterFacts, Finding, Level, MemberFacts, count_votes
+from twistedkv.admin.probe import STANDBY_WAITS
+
+_RENEWAL: Final = "twistedkv_certificate_renewal_enabled"
+_COMPACTED_LATELY_S: Final = 86_400  # Kubernetes compacts every five minutes
+
+
+def examine_production(facts: ClusterFacts, *, has_users: bool | None) -> list[Finding]:
+    """One finding each for backups, compaction, users, encryption, redundancy and certificates.
+
+    Args:
+        has_users: whether authentication is enabled; None if the cluster did not say.
+    """
+    known = [each for each in facts.members if each.probe is not None]
+    if not known:
+        text = "no member returns its metrics, so backups, compaction, encryption and certificates were not checked"
+        return [Finding(Level.WARNING, text, "Run this again when they do"), _users(has_users), _redundancy(facts)]
+    return [
+        _backups(known),
+        _compaction(known, facts.now.timestamp()),
+        _users(has_users),
+        _encryption(known),
+        _redundancy(facts),
+        _certificates(known),
+    ]
+
+
+def _backups(members: Sequence[MemberFacts]) -> Finding:
+    if missing := _without([each for each in members if not each.is_learner], "twistedkv_backup_interval_seconds"):
+        advice = "Restart each with --backup-dir=s3://BUCKET/PREFIX, or with a directory on another machine"
+        return Finding(Level.PROBLEM, f"there are no automatic backups on {missing}", advice)
+    return Finding(Level.OK, "automatic backups are on")
+
+
+def _compaction(members: Sequence[MemberFacts], now_s: float) -> Finding:
+    missing = _without([each for each in members if not each.is_learner], "twistedkv_auto_compaction_retention")
+    if not missing:
+        return Finding(Level.OK, "the history is compacted automatically")
+    last_s = max(each.metrics.get("etcd_debugging_mvcc_db_compaction_last", 0) for each in members)
+    if now_s - last_s < _COMPACTED_LATELY_S:
+        text = f"the history was compacted within the last day, but not by an option of {missing}"
+        return Finding(
+            Level.WARNING, text, "Unless a client such as Kubernetes does it, set --auto-compaction-retention"
+        )
+    text = f"there is no automatic compaction on {missing}, so the history grows until the quota stops all writes"
+    return Finding(Level.PROBLEM, text, "Restart each with --auto-compaction-retention=168h, which keeps a week")
+
+
+def _users(has_users: bool | None) -> Finding:
+    if has_users is None:
+        return Finding(Level.WARNING, "the cluster does not say whether it has users", "Run this again as root")
+    if has_users:
+        return Finding(Level.OK, "authentication is enabled")
+    text = "authentication is disabled, so every client that can connect can change everything"
+    return Finding(Level.PROBLEM, text, "Run user add root, and auth enable: see docs/security.md")
+
+
+def _encryption(members: Sequence[MemberFacts]) -> Finding:
+    if missing := _without(members, "twistedkv_encryption_enabled"):
+        advice = "Run `openssl rand -base64 32 > FILE`, and restart each with --encryption-key-file=FILE"
+        return Finding(Level.PROBLEM, f"the data is not encrypted on {missing}", f"{advice}: see docs/encryption.md")
+    if pending := _names(each for each in members if each.metrics.get("twistedkv_encryption_pending", 0)):
+        text = f"some data does not have the newest key yet on {pending}"
+        return Finding(Level.WARNING, text, "Keep the former keys until this warning is gone")
+    return Finding(Level.OK, "the data is encrypted")
+
+
+def _redundancy(facts: ClusterFacts) -> Finding:
+    voters, _, _ = count_votes(facts.members)
+    if voters >= 3 or (voters == 1 and STANDBY_WAITS in facts.standbys.values()):
+        return Finding(Level.OK, "the cluster is built to survive the loss of a machine")
+    advice = "Run member invite NAME until there are three members"
+    if voters == 1:
+        advice += ", or start a second process with --standby (see docs/database-servers.md), and add it to --endpoints"
+    return Finding(Level.PROBLEM, "the loss of one machine stops the cluster", advice)
+
+
+def _certificates(members: Sequence[MemberFacts]) -> Finding:
+    if plain := _names(each for each in members if not each.endpoints[0].secure):
+        advice = "Restart each with https:// URLs, for which it makes its own certificates: see docs/certificates.md"
+        return Finding(Level.PROBLEM, f"clients connect without TLS to {plain}", advice)
+    if keyless := _names(each for each in members if each.metrics.get(_RENEWAL, None) == 0):
+        text = f"the certificates of {keyless} are not renewed, for lack of the CA's key"
+        return Finding(Level.PROBLEM, text, "Run certs adopt DIRECTORY, with the directory that has ca.key")
+    if foreign := _without(members, _RENEWAL):
+        text = f"twistedkv does not renew the certificates of {foreign}"
+        return Finding(Level.WARNING, text, "Make sure that something else does: see docs/certificates.md")
+    return Finding(Level.OK, "the members renew their certificates")
+
+
+def _without(members: Iterable[MemberFacts], metric: str) -> str:
+    """The names of the members at which this metric is 0 or missing."""
+    return _names(each for each in members if not each.metrics.get(metric, 0))
+
+
+def _names(members: Iterable[MemberFacts]) -> str:
+    return ", ".join(each.name for each in members)
