@@ -1,4 +1,4 @@
-"""``python -m bench.large``: large requests and large stores, on etcd and on twistedkv with SQLite and PostgreSQL.
+"""``python -m bench.large``: large requests and large stores, on etcd and on twistedkv with each storage.
 
 Each data set gets new members, one server after the other, and all use mutual TLS. The tables go to standard output as
 Markdown, progress to standard error. The exit status is 1 after a wrong answer or another error, and if twistedkv had
@@ -18,9 +18,10 @@ from itertools import product
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+from bench.databases import DATABASE_SERVERS
 from bench.large import report
 from bench.large.dataset import DataSet, Row
-from bench.large.deployment import POSTGRESQL, SERVERS, Deployment, Environment, Figures
+from bench.large.deployment import SERVERS, Deployment, Environment, Figures
 from bench.large.history import History
 from bench.large.keys import Cluster, Keys
 from bench.large.objects import Objects, Values
@@ -28,7 +29,6 @@ from bench.large.probe import Probe
 from bench.large.starts import Million, TenMillion
 from bench.large.v2 import Tree
 from tests import ROOT
-from tests.support.servers.postgresql import Server
 from tests.support.servers.processes import TLSFiles
 
 _TABLES = (
@@ -78,11 +78,10 @@ def main(arguments: list[str]) -> int:
     options = _parse(arguments)
     results = report.Results(options.results, keep=options.keep)
     with ExitStack() as stack:
-        postgresql = Server(settings="") if POSTGRESQL in options.servers else None
-        if postgresql is not None:
-            stack.callback(postgresql.remove)
+        chosen = (name for name in DATABASE_SERVERS if name in options.servers)
+        databases = {name: stack.enter_context(closing(DATABASE_SERVERS[name]())) for name in chosen}
         tls = TLSFiles.make(Path(stack.enter_context(TemporaryDirectory())))
-        environment = Environment(tls, stack.enter_context(closing(Probe(tls))), postgresql, options.profiler)
+        environment = Environment(tls, stack.enter_context(closing(Probe(tls))), databases, options.profiler)
         for size, kind, server in product(options.size, _DATA_SETS, options.servers):
             rows = [row for row in kind.rows if _is_chosen(options, kind, row, server)]
             measure(environment, kind, rows, server, size, results)

@@ -8,28 +8,27 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from threading import Event
-from uuid import uuid4
 
 from prometheus_client.parser import text_string_to_metric_families
 
+from bench.databases import DATABASE_SERVERS, DatabaseServer
 from bench.etcd import TwoPortEtcdProcess
 from bench.large.client import TIMEOUT_S, Client
 from bench.large.probe import Probe, Target
-from bench.large.usage import cpu_s, family_cpu_s
+from bench.large.usage import cpu_s
 from tests.support.servers.cluster import ClusterOfProcesses, until
-from tests.support.servers.postgresql import Server, connect
 from tests.support.servers.processes import EtcdProcess, ServerProcess, TLSFiles, TwistedkvProcess
 from twistedkv.app.data.directory import DATABASE_NAME
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.server.persistence.writebehind import DELAY_S
 
-ETCD, SQLITE, POSTGRESQL = SERVERS = ("etcd", "sqlite", "postgresql")
+ETCD, SQLITE, POSTGRESQL, MYSQL = SERVERS = ("etcd", "sqlite", "postgresql", "mysql")
 _OPTIONS = ("--max-txn-ops=1000", f"--max-request-bytes={10 << 20}", f"--quota-backend-bytes={8 << 30}")
 _ETCD_DELAY_S = 0.1  # its --backend-batch-interval
 _WINDOW_S = 0.125  # longer than the pauses in the background work of both servers
@@ -43,7 +42,7 @@ class Figures:
 
     seconds: float = 0.0  # until the client had its answers
     cpu_s: float = 0.0  # of all members, until they were idle again
-    database_cpu_s: float = 0.0  # of PostgreSQL's processes
+    database_cpu_s: float = 0.0  # of the database server
     added_bytes: int = 0  # the peak of a member's memory, above what it had before
     stall_s: float = 0.0
     slow_turns: int | None = None  # by twistedkv's own metric
@@ -59,7 +58,7 @@ class Environment:
 
     tls: TLSFiles
     probe: Probe
-    postgresql: Server | None
+    databases: Mapping[str, DatabaseServer]  # by their names in SERVERS
     profiler: str  # a command that runs during each measurement; see --profiler
 
 
@@ -75,7 +74,7 @@ class Deployment(ExitStack):
         super().__init__()
         self.server = server
         self._environment = environment
-        self._postgresql = environment.postgresql if server == POSTGRESQL else None
+        self._database = environment.databases[server] if server in DATABASE_SERVERS else None
         self._count = members
         self._cache_bytes = cache_bytes
         self._needs_v2 = needs_v2
@@ -197,16 +196,9 @@ class Deployment(ExitStack):
             figures.slow_turns = slow_turns_now - slow_turns
 
     def _new_storage(self, member: ServerProcess) -> str:
-        if self._postgresql is None:
+        if self._database is None:
             return f"sqlite:///{member.directory / 'data' / DATABASE_NAME}"
-        name = f"bench_{uuid4().hex}"
-        self._execute(f"CREATE DATABASE {name}")
-        self.callback(self._execute, f"DROP DATABASE {name} WITH (FORCE)")
-        return self._postgresql.url.set(database=name).render_as_string(hide_password=False)
-
-    def _execute(self, statement: str) -> None:
-        with connect(self._postgresql.url) as connection:
-            connection.execute(statement)
+        return self.enter_context(self._database.database())
 
     def _disconnect(self) -> None:
         while self._clients:
@@ -215,9 +207,7 @@ class Deployment(ExitStack):
     def _cpu_s(self) -> tuple[float, float]:
         """The CPU time of the members so far, and that of their database server."""
         members_s = sum(cpu_s(each.pid) for each in self.members if each.running)
-        if self._postgresql is None:
-            return members_s, 0.0
-        return members_s, family_cpu_s(int((self._postgresql.data / "postmaster.pid").read_text().split()[0]))
+        return members_s, self._database.cpu_s() if self._database else 0.0
 
     def _slow_turns(self) -> int | None:
         if self.server == ETCD:

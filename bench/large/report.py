@@ -9,20 +9,20 @@ from pathlib import Path
 from typing import NamedTuple
 
 from bench.large.dataset import Row
-from bench.large.deployment import ETCD, POSTGRESQL, SERVERS, SQLITE, Figures
+from bench.large.deployment import ETCD, MYSQL, POSTGRESQL, SERVERS, SQLITE, Figures
 from bench.report import markdown
 
 MAX_STALL_S = 0.05
-MAX_START_RATIO = 2  # of the time on PostgreSQL to the time on SQLite, for rows that have a time limit
+MAX_START_RATIO = 2  # of the time on a database server to the time on SQLite, for rows that have a time limit
 # Smaller differences are within the error of the measurement.
 _CPU_MARGIN_S = 0.01
 _MEMORY_MARGIN_BYTES = 8 << 20
-_NAMES = {ETCD: "etcd", SQLITE: "SQLite", POSTGRESQL: "PostgreSQL"}
-_OURS = (SQLITE, POSTGRESQL)
+_NAMES = {ETCD: "etcd", SQLITE: "SQLite", POSTGRESQL: "PostgreSQL", MYSQL: "MySQL"}
+_OURS = (SQLITE, POSTGRESQL, MYSQL)
 
 LEGEND = f"""\
-Each cell has the figures of etcd / twistedkv on SQLite / twistedkv on PostgreSQL. "Database" is the CPU time of \
-PostgreSQL's own processes. A **bold** figure is behind: more CPU time or memory than etcd, a stall of more than \
+Each cell has the figures of etcd / twistedkv on SQLite / on PostgreSQL / on MySQL. "Database" is the CPU time of \
+the database server. A **bold** figure is behind: more CPU time or memory than etcd, a stall of more than \
 {MAX_STALL_S * 1000:.0f} ms, or above a limit. "Database" is bold if it puts the member behind. The CPU time of a \
 snapshot may be 3 times etcd's, and that of HashKV 15 times."""
 
@@ -54,7 +54,7 @@ _DATABASE = Column(
     "database",
     lambda each: _seconds(each.database_cpu_s),
     lambda row, ours, etcd: _exceeds_cpu(row, ours.cpu_s + ours.database_cpu_s, etcd),
-    [POSTGRESQL],
+    [POSTGRESQL, MYSQL],
 )
 _MEMORY = Column("added MiB", lambda each: f"{each.added_bytes >> 20:,}", _exceeds_memory)
 _STALL = Column("stall ms", lambda each: f"{each.stall_s * 1000:,.0f}", lambda _, ours, __: ours.stall_s > MAX_STALL_S)

@@ -8,7 +8,7 @@ from functools import cached_property
 from random import Random
 
 from bench.large.dataset import DataSet, Row
-from bench.large.deployment import POSTGRESQL, SQLITE
+from bench.large.deployment import MYSQL, POSTGRESQL, SQLITE
 from tests.support.load.manykeys import PUTS_PER_TXN, check_keys, key_of, load_keys, value_of
 from twistedkv.app.data.urls import open_backend
 from twistedkv.storage.backend import Batch, Bucket, RevisionRow, pack
@@ -51,7 +51,7 @@ class TenMillion(Million):
     """Ten million such keys in random order, written directly to the database. The cache is off."""
 
     name = "ten-million"
-    servers = (SQLITE, POSTGRESQL)
+    servers = (SQLITE, POSTGRESQL, MYSQL)
     cache_bytes = 0
 
     def start(self) -> None:
