@@ -9,8 +9,6 @@ import subprocess
 from pathlib import Path
 from typing import Final
 
-from sqlalchemy import URL
-
 from tests.support.servers.processes import ServerProcess, TLSFiles
 
 VERSION: Final = "0.17.8"
@@ -52,12 +50,12 @@ class KineProcess(ServerProcess):
 
     Args:
         program: see :func:`build`.
-        database: empty, or kine's own; a string is passed to kine as it is.
+        database: kine's endpoint for an empty database, or for its own.
     """
 
     label = "kine"
 
-    def __init__(self, directory: Path, tls: TLSFiles | None, program: Path, database: URL | str) -> None:
+    def __init__(self, directory: Path, tls: TLSFiles | None, program: Path, database: str) -> None:
         super().__init__(directory, tls)
         self._program = program
         self._database = database
@@ -70,10 +68,7 @@ class KineProcess(ServerProcess):
         return True
 
     def _command(self) -> list[str]:
-        endpoint = self._database
-        if isinstance(endpoint, URL):
-            endpoint = endpoint.set(drivername="postgres").render_as_string(hide_password=False)
-        command = [str(self._program), "--listen-address", self.address, "--endpoint", endpoint]
+        command = [str(self._program), "--listen-address", self.address, "--endpoint", self._database]
         command += ["--metrics-bind-address", "0"]
         if self.tls is not None:
             command += ["--server-cert-file", str(self.tls.server_cert), "--server-key-file", str(self.tls.server_key)]
