@@ -43,7 +43,7 @@ class LargeTests(SynchronousTestCase):
     def test_election_and_lost_leases(self) -> None:
         """A new leader and the end of the probe's leases are counted, and fail the run."""
         tls, figures = TLSFiles.make(Path(self.mktemp()).absolute()), Figures()
-        with closing(Probe(tls)) as probe, Deployment(Environment(tls, probe, None, ""), SQLITE, 3, 0, False) as three:
+        with closing(Probe(tls)) as probe, Deployment(Environment(tls, probe, {}, ""), SQLITE, 3, 0, False) as three:
             three.start()
             leader = three.leader()
             follower = next(each for each in three.members if each is not leader)

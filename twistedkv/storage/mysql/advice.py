@@ -16,12 +16,14 @@ OUTAGES = DISK_FULL | frozenset(
 )
 # After these the session is replaced, because another server may be the right one, or the setting may have been raised.
 RECONNECTS = frozenset({1047, 1053, 1153, 1290, 1792, 1836, 1874, 1927, 3032, 3169, 4031})
+_GRANT = "run GRANT ALL ON {database}.* TO {user}@'HOST', with the host of that account"
 _ADVICE = {
     (1021, 1114): "make room on the disk of the database server",
     (1030, 1034, 1712, 1877): "its disk may be full or faulty; restore a backup, or replace this member of the cluster",
     (1040, 1203, 1226): "end other sessions, or raise max_connections or the user's limits",
-    (1044, 1142, 1143, 1227): "create the database if it is missing, and run GRANT ALL ON {database}.* TO {user}",
-    (1045, 1698): "check user and password in --storage; in a password, % must be written as %25, unless tcp( follows",
+    (1044,): f"create the database if it is missing, and {_GRANT}",
+    (1142, 1143, 1227): _GRANT,
+    (1045, 1698): "check the user, and the password from --storage-password-command or in --storage, where % is %25",
     (1047,): "this Galera node has no quorum or is still joining; name all nodes in --storage, separated by commas",
     (1049,): "name another database in --storage, or run CREATE DATABASE {database}",
     (1071, 1709): "set innodb_page_size to at least 16K on the server",

@@ -85,7 +85,7 @@ class Dialect(ABC):
         try:
             return run_password_command(self._password_command, self._interrupted) if self._password_command else None
         except ValueError as error:
-            reason = f"the password command {error}; run it yourself to see why"
+            reason = f"the password command {error}; run it yourself to see why, and note that it gets no shell"
             raise DatabaseUnavailableError(f"{self.display_url}: {reason}") from None
 
     def _add_password(self, _dialect: object, _record: object, _arguments: object, options: dict[str, Any]) -> None:

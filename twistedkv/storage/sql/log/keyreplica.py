@@ -18,7 +18,7 @@ from sqlalchemy import BigInteger, Connection, Engine, bindparam, select
 from sqlalchemy.exc import SQLAlchemyError
 from twisted.logger import Logger
 
-from twistedkv.storage.backend import BackendError, Bucket, main_of
+from twistedkv.storage.backend import BackendError, Bucket, RevisionRow, main_of
 from twistedkv.storage.mvcc.chunks import REVISION
 from twistedkv.storage.mvcc.index import KeyIndex
 from twistedkv.storage.mvcc.loading import replay

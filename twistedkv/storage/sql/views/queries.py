@@ -71,7 +71,7 @@ def update_views(connection: Connection, dialect: Dialect) -> None:
                 connection.exec_driver_sql("ROLLBACK TO SAVEPOINT before_view")
             if reserves:
                 connection.execute(delete(view_queries).where(record))
-            _log.warn(_FAILED, view=name, reason=" ".join(str(error.orig).split()))
+            _log.warn(_FAILED, view=name, reason=" ".join(str(error.orig.args[-1] if error.orig else error).split()))
         else:
             if not connection.execute(update(view_queries).where(record).values(query=query)).rowcount:
                 connection.execute(insert(view_queries).values(name=name, query=query))
