@@ -10,7 +10,6 @@ from random import Random
 import pymysql
 
 from tests.long.databasecrashes import SEED, DatabaseCase
-from tests.long.test_mysql import APPLIED_INDEX
 from tests.support.load.crash import CrashTest
 from tests.support.mysql import Server, galera, new_database, run
 from tests.support.servers.cluster import until
@@ -53,7 +52,7 @@ class GaleraTests(DatabaseCase):
         return answers[0]
 
     def applied_index(self) -> object:
-        return self.select(APPLIED_INDEX)
+        return self.select("SELECT value FROM bucket_meta WHERE `key` = 'applied_index'")
 
     def kill_each_node(self) -> None:
         """Kill each node in turn, and so at least twice the one that the member uses."""
