@@ -5,7 +5,7 @@ RUN pip wheel --no-deps --wheel-dir /wheels /source
 
 FROM python:3.11-slim
 COPY --from=build /wheels /wheels
-RUN pip install --no-cache-dir "$(echo /wheels/*.whl)[postgres]" \
+RUN pip install --no-cache-dir "$(echo /wheels/*.whl)[mysql,postgres]" \
     && useradd --uid 1000 --home-dir /var/lib/twistedkv --create-home twistedkv
 
 USER 1000
