@@ -1,9 +1,9 @@
 // Changes a value: shows the difference first, and saves only if nobody else has changed the key.
 import { useEffect, useMemo, useRef, useState } from "preact/hooks";
-import { call } from "../server/api.js";
 import { messageOf } from "../server/request.js";
-import { confirm, notify } from "../shared/dialogs.js";
+import { confirm } from "../shared/dialogs.js";
 import { html, withValue } from "../shared/html.js";
+import { putIfUnchanged } from "./changing.js";
 import { Difference } from "./difference.js";
 import { editable, kindsOf, parse, problemOf, yamlProblem } from "./format.js";
 
@@ -17,20 +17,6 @@ const CHECK_PAUSE_MS = 300;
  */
 const drafts = new Map();
 addEventListener("beforeunload", (event) => drafts.size && event.preventDefault());
-
-/**
- * Write a value if the key is as it was seen.
- * @param {string} name base64 @param {string} value base64 @param {string} revision of the last change that was seen,
- *   "0" if the key did not exist
- * @returns {Promise<boolean>} whether it was written
- */
-export async function putIfUnchanged(name, value, revision) {
-  const answer = await call("kv/txn", {
-    compare: [{ key: name, target: "MOD", result: "EQUAL", mod_revision: revision }],
-    success: [{ request_put: { key: name, value, ignore_lease: revision !== "0" } }],
-  });
-  return Boolean(answer.succeeded);
-}
 
 /** @param {Kind | ""} kind @param {string} text */
 const findProblem = async (kind, text) => (kind === "YAML" ? yamlProblem(text) : problemOf(kind, text));
@@ -86,8 +72,7 @@ export function Editor({ pair, onClose }) {
     setProblem(found);
     if (found && (kind === "Hex" || !(isWarned || (await confirmInvalid(kind, found))))) return;
     try {
-      if (await putIfUnchanged(pair.key, parse(text, kind, base.value ?? ""), base.mod_revision)) {
-        notify("Saved.");
+      if (await putIfUnchanged(pair.key, parse(text, kind, base.value ?? ""), base.mod_revision, "Saved.")) {
         close();
       } else {
         setError("Not saved: somebody else has changed the key.");

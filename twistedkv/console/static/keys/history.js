@@ -5,11 +5,11 @@ import { call, follow } from "../server/api.js";
 import { isAborted, messageOf } from "../server/request.js";
 import { useAnswer } from "../shared/answers.js";
 import { toText } from "../shared/bytes.js";
-import { confirm, notify } from "../shared/dialogs.js";
+import { confirm } from "../shared/dialogs.js";
 import { html, withValue } from "../shared/html.js";
 import { sizeLabel, timeLabel } from "../shared/labels.js";
+import { putIfUnchanged } from "./changing.js";
 import { Difference } from "./difference.js";
-import { putIfUnchanged } from "./editor.js";
 import { format, kindsOf } from "./format.js";
 
 const SHOWN = 100; // revisions, until the user asks for more
@@ -69,10 +69,10 @@ export function History({ name, pair, mayChange }) {
       content: html`<${Comparison} before=${now} after=${value} titles=${["Now", `Revision ${revision}`]} />`,
       action: "Put back",
       act: async () => {
-        if (!(await putIfUnchanged(name, value, pair?.mod_revision ?? "0"))) {
+        const text = `Restored the value of revision ${revision}.`;
+        if (!(await putIfUnchanged(name, value, pair?.mod_revision ?? "0", text))) {
           throw new Error("Not changed: somebody else has changed the key in the meantime.");
         }
-        notify(`Restored the value of revision ${revision}.`);
       },
     });
   };

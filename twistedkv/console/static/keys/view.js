@@ -1,6 +1,7 @@
 // The keys of the cluster: a tree or a list on the left, and what is selected on the right.
 import { useEffect, useRef, useState } from "preact/hooks";
 import { subscribe, useFeedProblem } from "../changes/feed.js";
+import { Overview } from "../overview/view.js";
 import { fromAddress, keyLabel, typedKey } from "../shared/bytes.js";
 import { focusOn, html, withValue } from "../shared/html.js";
 import { countLabel, numberLabel } from "../shared/labels.js";
@@ -124,7 +125,7 @@ export function View({ path }) {
     </section>
     <section class="detail" aria-label="Selection">
       ${selected && html`<p class="back"><a href="#/keys">← All keys</a></p>`}
-      ${!selected && html`<p class="empty">Select a key to see its value.</p>`}
+      ${!selected && html`<${Overview} />`}
       ${selected && html`<${isLevel ? LevelDetail : KeyDetail} key=${selected} name=${selected} rights=${rights} />`}
     </section>
   </div>`;
