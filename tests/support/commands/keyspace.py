@@ -102,7 +102,7 @@ class KeySpaceScenarios:
         self.assertIn("future revision", self.refusal("diff", "/a/", "--rev=1000", status=2))
 
     def test_revert(self) -> None:
-        """revert restores the values of a revision in one transaction, unless there are too many keys."""
+        """revert restores the values of a revision in one transaction, or in several if there are many keys."""
         (self.server,) = self.start(self.kind, plaintext=True)
         self.put_all({"/a/1": "old", "/a/2": "old"})
         (revision,) = (each["revision"] for each in self.tkv_json("history", "/a/2"))
@@ -115,8 +115,8 @@ class KeySpaceScenarios:
         self.assertIn("Reverted 3 keys", self.tkv("revert", "--prefix", "/a/", f"--to={revision}", "--yes"))
         self.assertEqual(self.tkv("get", "--prefix", "/a/"), "/a/1\nold\n/a/2\nold\n")
         self.put_all({f"/a/{number}": "new" for number in range(129)})
-        said = self.refusal("revert", "--prefix", "/a/", f"--to={revision}", "--yes")
-        self.assertIn("129 keys would change: more than the server's --max-txn-ops allows", said)
+        self.assertIn("2 transactions", self.tkv("revert", "--prefix", "/a/", f"--to={revision}", "--yes"))
+        self.assertEqual(self.tkv("get", "--prefix", "/a/"), "/a/1\nold\n/a/2\nold\n")
 
     def edit(self, script: str, *arguments: str, status: int = 0) -> str:
         """Run ``edit`` with a shell script as the editor, which gets the file's name in $1."""

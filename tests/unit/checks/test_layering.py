@@ -14,7 +14,7 @@ from tests import ROOT
 # The modules and folders of a package that are not listed are above those that are, and may import each other.
 ORDER = {
     "twistedkv": "errors privatefiles reactor slices turns gocompat pb config raft storage plugins state protocols "
-    "client admin server api console app cli embed testing",
+    "client keyspace admin server api console app cli embed testing",
     "twistedkv.storage": "backend columns interfaces paging previous mvcc wal sql mysql postgresql",
     "twistedkv.client": "methods awaitable transport finding kv concurrency",
     "twistedkv.server": "ids repeatederror waiters metrics auth integrity versions watch persistence bootstrap "

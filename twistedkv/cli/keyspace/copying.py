@@ -2,29 +2,18 @@
 
 from __future__ import annotations
 
-import math
 import sys
-import time
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
-from dataclasses import dataclass, replace
-from typing import Final, NamedTuple, TypeVar
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass
+from typing import Final
 
 import click
 
 from twistedkv.cli.failures import Status
-from twistedkv.cli.terminal import key_count, printable, progress, prompting, styled
-from twistedkv.client import methods
-from twistedkv.client.kv.txn import split_into_txns
-from twistedkv.client.transport.channel import Channel
-from twistedkv.errors import KVError, RequestTooLargeError
-from twistedkv.pb import rpc_pb2 as pb
-from twistedkv.pb.kv_pb2 import KeyValue
+from twistedkv.cli.terminal import key_count, printable, prompting, styled
+from twistedkv.keyspace.transfer import Item, KeyWriter
 
-T = TypeVar("T")
-# A transaction that may be sent twice, because it only reads, or writes the same values again
-REPEATABLE_TXN: Final = replace(methods.TXN, repeatable=True)
 LEASE_ADVICE: Final = "Add --with-leases to {verb} them, or --without-leases to leave them out."
-_MAX_TXN_OPS: Final = 100  # etcd's default limit is 128
 _MAX_SHOWN: Final = 20  # changes
 
 
@@ -104,95 +93,12 @@ async def copy_after_asking(
     return Status.ERROR if has_skipped or counts.too_large else Status.OK
 
 
-class Item(NamedTuple):
-    """A key to be written.
-
-    Attributes:
-        end_s: when the key expires, as ``time.monotonic()``; 0 for never; None to ignore its expiry.
-    """
-
-    key: bytes
-    value: bytes
-    end_s: int | None = None
-
-    @property
-    def size_bytes(self) -> int:
-        """The size of key and value."""
-        return len(self.key) + len(self.value)
-
-    def equals(self, pair: KeyValue | None) -> bool:
-        """Whether an existing key has this item's value, and a lease exactly if the item expires."""
-        return (
-            pair is not None
-            and pair.value == self.value
-            and (self.end_s is None or bool(pair.lease) == bool(self.end_s))
-        )
-
-
-class KeyWriter:
-    """Writes items to the cluster, except those that it already has."""
-
-    def __init__(self, channel: Channel) -> None:
-        self._channel = channel
-        self._leases: dict[int, int] = {}  # IDs by the time at which they end
-
-    async def copy(self, items: Iterator[Item], counts: CopyCounts, is_dry: bool) -> None:
-        """Compare all items, and write those that differ unless ``is_dry``.
-
-        Args:
-            items: may block, for example because the user is typing them.
-        """
-        batches = split_into_txns(items, lambda item: item.size_bytes, _MAX_TXN_OPS)
-        with progress("Comparing" if is_dry else "Importing", "keys") as report:
-            while True:
-                with prompting():
-                    batch = next(batches, None)
-                if batch is None:
-                    break
-                await self._write(batch, counts, is_dry)
-                report(counts.total, 0)
-
-    async def write(self, items: Iterable[Item], counts: CopyCounts, is_dry: bool) -> None:
-        """Like :meth:`copy`, for items that are in memory, and without a progress bar."""
-        for batch in split_into_txns(items, lambda item: item.size_bytes, _MAX_TXN_OPS):
-            await self._write(batch, counts, is_dry)
-
-    async def _write(self, batch: list[Item], counts: CopyCounts, is_dry: bool) -> None:
-        wanted = {item.key: item for item in batch}  # a file may have a key twice, and a transaction may not
-        existing = await self._read(wanted)
-        changes = [item for item in wanted.values() if not item.equals(existing.get(item.key))]
-        if changes and not is_dry:
-            puts = [pb.PutRequest(key=each.key, value=each.value, lease=await self._lease(each)) for each in changes]
-            request = pb.TxnRequest(success=[pb.RequestOp(request_put=put) for put in puts])
-            try:
-                await self._channel.unary(REPEATABLE_TXN, request)
-            except KVError as error:
-                if len(batch) > 1 or not _is_too_large(error):
-                    raise
-                click.echo(f"Skipped {printable(batch[0].key)}: its value is too large for the server", err=True)
-                counts.too_large += 1
-                return
-        for item in changes:
-            counts.add(item.key, item.key not in existing, is_dry)
-        counts.same += len(wanted) - len(changes)
-
-    async def _read(self, keys: Iterable[bytes]) -> Mapping[bytes, KeyValue]:
-        reads = [pb.RequestOp(request_range=pb.RangeRequest(key=key)) for key in keys]
-        response = await self._channel.unary(REPEATABLE_TXN, pb.TxnRequest(success=reads))
-        return {pair.key: pair for part in response.responses for pair in part.response_range.kvs}
-
-    async def _lease(self, item: Item) -> int:
-        """The lease for an item. Items that expire at the same time share one."""
-        if not item.end_s:
-            return 0
-        now_s = time.monotonic()
-        end_s = max(item.end_s, math.ceil(now_s) + 1)  # the item may have expired since it was read
-        if end_s not in self._leases:
-            request = pb.LeaseGrantRequest(TTL=math.ceil(end_s - now_s))
-            self._leases[end_s] = (await self._channel.unary(methods.LEASE_GRANT, request)).ID
-        return self._leases[end_s]
-
-
-def _is_too_large(error: KVError) -> bool:
-    """Whether a request exceeds the server's ``--max-request-bytes``, or the limit of its gRPC library."""
-    return isinstance(error, RequestTooLargeError) or "message larger than max" in error.text
+async def write_items(writer: KeyWriter, batch: Sequence[Item], counts: CopyCounts, is_dry: bool) -> None:
+    """Write a batch unless ``is_dry``, and count its keys."""
+    written = await writer.write(batch, is_dry)
+    if written.too_large:
+        click.echo(f"Skipped {printable(written.too_large)}: its value is too large for the server", err=True)
+        counts.too_large += 1
+    for each in written.changes:
+        counts.add(each.key, each.left is None, is_dry)
+    counts.same += written.same

@@ -5,9 +5,9 @@ from __future__ import annotations
 import difflib
 import os
 import sys
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, nullcontext, suppress
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 import click
 
@@ -22,45 +22,11 @@ from twistedkv.cli.terminal import printable, progress, styled
 from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import KVError
 from twistedkv.gocompat.sizes import size_text
-from twistedkv.pb.kv_pb2 import KeyValue
+from twistedkv.keyspace.comparing import Difference, differences
 
 _FAILED = 2  # exit status, as of diff(1)
 VALUE_WIDTH = 72  # characters beside the key
 _CONTEXT_LINES = 1
-_REPORT_KEYS = 500  # between two updates of the progress bar
-
-
-@dataclass(frozen=True, slots=True)
-class Difference:
-    """A key whose values on both sides differ; None where the key does not exist."""
-
-    key: bytes  # without the prefix, which may differ, too
-    left: KeyValue | None
-    right: KeyValue | None
-
-
-async def differences(left: Scan, right: Scan, report: Callable[[int, int], None]) -> AsyncIterator[Difference]:
-    """Compare the values of two sides in the order of their keys, in constant memory.
-
-    Args:
-        report: called now and then with the number of keys that were compared, and about how many there are.
-    """
-    ours, theirs = left.contents(), right.contents()
-    here, there = await anext(ours, None), await anext(theirs, None)
-    compared = 0
-    while here or there:
-        key = min(each[0] for each in (here, there) if each)
-        old = here[1] if here and here[0] == key else None
-        new = there[1] if there and there[0] == key else None
-        if old is None or new is None or old.value != new.value:
-            yield Difference(key, old, new)
-        compared += 1
-        if compared % _REPORT_KEYS == 0:
-            report(compared, max(left.count, right.count, compared))
-        if old is not None:
-            here = await anext(ours, None)
-        if new is not None:
-            there = await anext(theirs, None)
 
 
 @click.command(cls=Command)

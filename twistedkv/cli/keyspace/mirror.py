@@ -14,7 +14,6 @@ from twisted.internet.task import LoopingCall, deferLater
 from twistedkv.cli.arguments import exact_arguments
 from twistedkv.cli.command import Command, settings
 from twistedkv.cli.failures import CommandError, Status
-from twistedkv.cli.keyspace.copying import REPEATABLE_TXN
 from twistedkv.cli.keyspace.scan import Scan
 from twistedkv.cli.output import write_lines
 from twistedkv.cli.session import open_channel, run_connected
@@ -24,6 +23,7 @@ from twistedkv.client.kv.txn import split_into_txns
 from twistedkv.client.kv.watcher import Watcher, cancel_error
 from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import Code, KVError
+from twistedkv.keyspace.comparing import REPEATABLE_TXN
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.keys import prefix_range
 from twistedkv.pb.kv_pb2 import Event

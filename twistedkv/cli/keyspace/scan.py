@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, AsyncIterator, Sequence
+from collections.abc import AsyncGenerator, Sequence
 
 from twistedkv.cli.keyspace.revisions import compaction_error
 from twistedkv.client import methods
@@ -29,12 +29,6 @@ class Scan(RangeReader):
                 yield page
         except CompactedError:
             raise await compaction_error(self._channel, self._next, self._end) from None
-
-    async def contents(self) -> AsyncIterator[tuple[bytes, KeyValue]]:
-        """Each key without the prefix, and the whole pair."""
-        async for page in self.pages():
-            for pair in page:
-                yield pair.key[len(self.prefix) :], pair
 
 
 async def count_keys(channel: Channel, prefix: bytes, revision: int) -> int:

@@ -8,7 +8,6 @@ import sys
 from collections import deque
 from collections.abc import Iterator
 from contextlib import ExitStack
-from dataclasses import dataclass
 from pathlib import Path
 from typing import BinaryIO, cast
 
@@ -18,14 +17,15 @@ from twistedkv.cli.arguments import revision_option
 from twistedkv.cli.command import Command
 from twistedkv.cli.failures import CommandError, Status
 from twistedkv.cli.files import STREAM, open_output, seekable_input
-from twistedkv.cli.keyspace.copying import LEASE_ADVICE, Item, KeyWriter, copy_after_asking
-from twistedkv.cli.keyspace.records import Format, RecordError, json_format, read_records, yaml_format
+from twistedkv.cli.keyspace.copying import LEASE_ADVICE, CopyCounts, copy_after_asking, write_items
 from twistedkv.cli.keyspace.revisions import parse_past_time, resolve_point
 from twistedkv.cli.keyspace.scan import Scan
-from twistedkv.cli.keyspace.syntax import CHUNK
 from twistedkv.cli.session import run_connected
 from twistedkv.cli.terminal import key_count, progress, prompting
 from twistedkv.client.transport.channel import Channel
+from twistedkv.keyspace.records import Format, RecordError, json_format, yaml_format
+from twistedkv.keyspace.syntax import CHUNK
+from twistedkv.keyspace.transfer import Item, KeyWriter, Source, batches_of, export_keys
 
 
 @click.command(cls=Command)
@@ -75,54 +75,40 @@ async def _write_all(
         revision = await resolve_point(channel, parse_past_time(time, "; for a revision, use --rev"))
     scan = Scan(channel, prefix, revision)
     count = leased = 0
-    file.write(style.begin.encode())
     with progress("Exporting", "keys", file) as report:
-        async for page in scan.pages():
-            if count:
-                file.write(style.between.encode())
-            file.write(style.between.join(map(style.write, page)).encode())
+        async for text, page in export_keys(scan, style):
+            file.write(text.encode())
             count += len(page)
             leased += sum(1 for pair in page if pair.lease)
             report(count, scan.count)
-    file.write(style.end.encode())
     return count, leased, scan.revision
 
 
-@dataclass(slots=True)
-class _Source:
-    """A file, and which of its keys to import.
+def _items(source: Source, path: Path) -> Iterator[Item]:
+    """The keys to import. ``path`` is the file, or a copy of it."""
+    with open(path, "rb", buffering=CHUNK) as file:
+        yield from source.items(cast(io.BufferedReader, file))
 
-    Args:
-        old, new: a prefix and its replacement. Keys without the prefix are skipped.
-    """
 
-    name: str
-    old: bytes
-    new: bytes
-    with_leases: bool | None
-    nested: str | None
-    leased: int = 0  # keys that were skipped because they had a lease
+def _report_leases(source: Source) -> bool:
+    """Print how many keys had a lease, and return whether they were skipped without --without-leases."""
+    if not source.leased or source.with_leases is not None:
+        return False
+    click.echo(f"Skipped {key_count(source.leased)} with a lease. {LEASE_ADVICE.format(verb='import')}")
+    return True
 
-    def items(self, path: Path) -> Iterator[Item]:
-        """The keys to import. ``path`` is the file, or a copy of it."""
-        self.leased = 0
-        with open(path, "rb", buffering=CHUNK) as file:
-            for record in read_records(cast(io.BufferedReader, file), self.name, self.nested):
-                if not record.key.startswith(self.old):
-                    continue
-                if record.lease and not self.with_leases:
-                    self.leased += 1
-                elif key := self.new + record.key[len(self.old) :]:
-                    yield Item(key, record.value)
-                else:
-                    raise RecordError("the name of a key would be empty; add a prefix with --to")
 
-    def report_leases(self) -> bool:
-        """Print how many keys had a lease, and return whether they were skipped without --without-leases."""
-        if not self.leased or self.with_leases is not None:
-            return False
-        click.echo(f"Skipped {key_count(self.leased)} with a lease. {LEASE_ADVICE.format(verb='import')}")
-        return True
+async def _copy(writer: KeyWriter, items: Iterator[Item], counts: CopyCounts, is_dry: bool) -> None:
+    """Compare all items, and write those that differ unless ``is_dry``."""
+    batches = batches_of(items)
+    with progress("Comparing" if is_dry else "Importing", "keys") as report:
+        while True:
+            with prompting():  # reading may block
+                batch = next(batches, None)
+            if batch is None:
+                break
+            await write_items(writer, batch, counts, is_dry)
+            report(counts.total, 0)
 
 
 @click.command("import", cls=Command)
@@ -157,7 +143,7 @@ def import_(
       tkv import .env --to=/shop/
       tkv --profile=old export | tkv --profile=new import --yes
     """
-    source = _Source(file, os.fsencode(old), os.fsencode(old if new is None else new), with_leases, nested)
+    source = Source(file, os.fsencode(old), os.fsencode(old if new is None else new), with_leases, nested)
 
     async def work(channel: Channel) -> Status:
         writer = KeyWriter(channel)
@@ -165,11 +151,11 @@ def import_(
             with prompting():  # a pipe may be slow
                 path = stack.enter_context(seekable_input(file))
                 if yes and not dry_run:  # otherwise the comparison finds an invalid record before anything is written
-                    deque(source.items(path), maxlen=0)
+                    deque(_items(source, path), maxlen=0)
             return await copy_after_asking(
-                lambda counts, is_dry: writer.copy(source.items(path), counts, is_dry),
+                lambda counts, is_dry: _copy(writer, _items(source, path), counts, is_dry),
                 "import",
-                source.report_leases,
+                lambda: _report_leases(source),
                 yes=yes,
                 dry_run=dry_run,
                 can_ask=file != STREAM,

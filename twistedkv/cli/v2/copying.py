@@ -13,12 +13,13 @@ from typing import Final
 import click
 from twisted.internet.defer import Deferred, FirstError, gatherResults
 
-from twistedkv.cli.keyspace.copying import CopyCounts, Item, KeyWriter
+from twistedkv.cli.keyspace.copying import CopyCounts, write_items
 from twistedkv.cli.keyspace.scan import Scan
 from twistedkv.cli.terminal import key_count, printable, progress
 from twistedkv.cli.v2.client import NOT_DIRECTORY, NOT_FILE, V2Client, V2Key, V2RequestError, is_text
 from twistedkv.client import methods
 from twistedkv.client.transport.channel import Channel
+from twistedkv.keyspace.transfer import Item, KeyWriter, batches_of
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.kv_pb2 import KeyValue
 
@@ -81,11 +82,15 @@ class Exporter:
                 else:
                     items.append(Item(self._prefix + found.path.encode(), found.value.encode(), found.end_s))
                 if len(items) == _PAGE_KEYS:
-                    await self._writer.write(items, counts, is_dry)
+                    await self._write(items, counts, is_dry)
                     items.clear()
                     report(counts.total, self._total)
-            await self._writer.write(items, counts, is_dry)
+            await self._write(items, counts, is_dry)
         self._total = counts.total
+
+    async def _write(self, items: Sequence[Item], counts: CopyCounts, is_dry: bool) -> None:
+        for batch in batches_of(items):
+            await write_items(self._writer, batch, counts, is_dry)
 
 
 class _Outcome(Enum):

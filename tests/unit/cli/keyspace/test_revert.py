@@ -131,25 +131,32 @@ class RevertTests(MemoryCommandCase):
         self.assertIn("a lease has ended", str(error))
         self.assertEqual(self.data(), {"a": ("2", 0), "k": ("new", 0)})
 
-    def test_too_many_keys(self) -> None:
-        """More keys than the server changes in a transaction are refused before the user is asked."""
+    def test_many_keys(self) -> None:
+        """More keys than the server changes at once take several transactions, which the user is told first."""
         for number in range(129):
-            last = self.put(f"{number:03}", "x")
-        error = self.refusal("revert", "--prefix", "", "--to=1")
-        self.assertIn("129 keys would change: more than the server's --max-txn-ops allows", str(error))
-        self.assertIn("`tkv export PREFIX --rev=1 | tkv import --yes`", error.hint)
+            self.put(f"{number:03}", "x")
+        self.assertIn("2 transactions", self.tkv("revert", "--prefix", "", "--to=1"))
+        self.assertNotIn("transactions", self.tkv("revert", "--prefix", "", "--to=2"))
         self.assertEqual(len(self.data()), 129)
-        self.assertIn("Reverted 128 keys ", self.tkv("revert", "--prefix", "", "--to=2", "--yes"))
-        self.assertEqual(last, 130)
+        self.assertIn("revision 132", self.tkv("revert", "--prefix", "", "--to=1", "--yes"))
+        self.assertEqual(self.data(), {})
 
-    def test_too_much_data(self) -> None:
-        """Values that do not fit into one request are refused without reading all of them."""
+    def test_conflict_in_a_later_transaction(self) -> None:
+        """The keys of the transaction that fails stay as they are, and the error says how many were changed."""
+        for number in range(130):
+            self.put(f"{number:03}", "x")
+        user = _Terminal(b"y\n", meanwhile=lambda: self.put("129", "theirs"))
+        self.assertIn("128 of 130", str(self.refusal("revert", "--prefix", "", "--to=1", stdin=user)))
+        self.assertEqual(self.data(), {"128": ("x", 0), "129": ("theirs", 0)})
+
+    def test_much_data(self) -> None:
+        """Values that do not fit into one request take several."""
         for number in range(3):
-            self.put(str(number), "x" * 900_000)
+            past = self.put(str(number), "x" * 900_000)
         for number in range(3):
-            past = self.put(str(number), "y")
-        error = self.refusal("revert", "--prefix", "", f"--to={past - 3}")
-        self.assertIn("more than 2 keys would change: too much data for one transaction", str(error))
+            self.put(str(number), "y")
+        self.assertIn("3 transactions", self.tkv("revert", "--prefix", "", f"--to={past}", "--yes"))
+        self.assertEqual([len(value) for value, _ in self.data().values()], [900_000] * 3)
 
     def test_unusable_arguments(self) -> None:
         """An empty key without --prefix, and a revision that is not reached yet, are refused by the server."""

@@ -14,7 +14,7 @@ class ScanTests(MemoryCommandCase):
     def scanned(self, prefix: bytes, revision: int) -> list[tuple[bytes, bytes]]:
         async def read() -> list[tuple[bytes, bytes]]:
             scan = Scan(self.channel(), prefix, revision)
-            return [(prefix + key, pair.value) async for key, pair in scan.contents()]
+            return [(pair.key, pair.value) async for pair in scan]
 
         return self.run_now(read())
 

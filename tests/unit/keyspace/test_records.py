@@ -10,7 +10,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
-from twistedkv.cli.keyspace.records import Format, RecordError, json_format, read_records, yaml_format
+from twistedkv.keyspace.records import Format, RecordError, json_format, read_records, yaml_format
 from twistedkv.pb.kv_pb2 import KeyValue
 
 _BYTES = st.binary(max_size=20) | st.text(max_size=20).map(str.encode)

@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Any, Final
 
-from twistedkv.cli.keyspace.syntax import Entry, RecordError, members, read_entries
+from twistedkv.keyspace.syntax import Entry, RecordError, members, read_entries
 from twistedkv.pb.kv_pb2 import KeyValue
 
 __all__ = ["Format", "RecordError", "json_format", "read_records", "yaml_format"]

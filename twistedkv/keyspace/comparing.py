@@ -1,0 +1,88 @@
+"""Compares two prefixes, or one prefix at two revisions."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator, Callable, Iterable
+from contextlib import aclosing
+from dataclasses import dataclass, replace
+from typing import Final
+
+from twistedkv.client import methods
+from twistedkv.client.kv.rangereader import RangeReader
+from twistedkv.client.kv.txn import split_into_txns
+from twistedkv.client.transport.channel import Channel
+from twistedkv.pb import rpc_pb2 as pb
+from twistedkv.pb.kv_pb2 import KeyValue
+
+# A transaction that may be sent twice, because it only reads, or writes the same values again
+REPEATABLE_TXN: Final = replace(methods.TXN, repeatable=True)
+MAX_TXN_OPS: Final = 100  # etcd's default limit is 128
+_REPORT_KEYS: Final = 500  # between two reports of progress
+
+
+@dataclass(frozen=True, slots=True)
+class Difference:
+    """A key on two sides; None where it does not exist."""
+
+    key: bytes  # without the prefix, which may differ, too
+    left: KeyValue | None
+    right: KeyValue | None
+
+    @property
+    def differs(self) -> bool:
+        """Whether the key has different values, or exists on only one side."""
+        if self.left is None or self.right is None:
+            return self.left is not self.right
+        return self.left.value != self.right.value
+
+
+async def contents(reader: RangeReader | None) -> AsyncGenerator[tuple[bytes, KeyValue], None]:
+    """Each key without the prefix, and the whole pair."""
+    if reader is not None:
+        async with aclosing(reader.pages()) as pages:
+            async for page in pages:
+                for pair in page:
+                    yield pair.key[len(reader.prefix) :], pair
+
+
+async def side_by_side(left: RangeReader, right: RangeReader | None) -> AsyncGenerator[Difference, None]:
+    """All keys of two sides in their order, also the equal ones, in constant memory."""
+    async with aclosing(contents(left)) as ours, aclosing(contents(right)) as theirs:
+        here, there = await anext(ours, None), await anext(theirs, None)
+        while here or there:
+            key = min(each[0] for each in (here, there) if each)
+            old = here[1] if here and here[0] == key else None
+            new = there[1] if there and there[0] == key else None
+            yield Difference(key, old, new)
+            if old is not None:
+                here = await anext(ours, None)
+            if new is not None:
+                there = await anext(theirs, None)
+
+
+async def differences(
+    left: RangeReader, right: RangeReader, report: Callable[[int, int], None]
+) -> AsyncGenerator[Difference, None]:
+    """The keys that differ.
+
+    Args:
+        report: called now and then with the number of keys that were compared, and about how many there are.
+    """
+    compared = 0
+    async with aclosing(side_by_side(left, right)) as keys:
+        async for each in keys:
+            if each.differs:
+                yield each
+            compared += 1
+            if compared % _REPORT_KEYS == 0:
+                report(compared, max(left.count, right.count, compared))
+
+
+async def read_keys(channel: Channel, keys: Iterable[bytes], revision: int = 0) -> dict[bytes, KeyValue]:
+    """Those of these keys that exist at a revision; 0 is the latest."""
+    found: dict[bytes, KeyValue] = {}
+    for batch in split_into_txns(keys, len, MAX_TXN_OPS):
+        reads = [pb.RequestOp(request_range=pb.RangeRequest(key=key, revision=revision)) for key in batch]
+        response = await channel.unary(REPEATABLE_TXN, pb.TxnRequest(success=reads))
+        found |= {pair.key: pair for part in response.responses for pair in part.response_range.kvs}
+    return found
