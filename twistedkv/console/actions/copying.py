@@ -1,4 +1,4 @@
-"""Copies, moves and deletes keys and whole levels."""
+"""Copies, moves and deletes keys and whole levels. Each transaction yields a ``step`` with which it can be undone."""
 
 from __future__ import annotations
 
@@ -9,7 +9,8 @@ from typing import Any, Final
 from twistedkv.client import methods
 from twistedkv.client.kv.rangereader import RangeReader
 from twistedkv.client.kv.txn import split_into_txns
-from twistedkv.console.encoding import bytes_of, parameter_of
+from twistedkv.console.actions.restoring import step_of
+from twistedkv.console.encoding import base64_of, bytes_of, parameter_of
 from twistedkv.console.sessions import Session
 from twistedkv.errors import Code, RPCError
 from twistedkv.pb import rpc_pb2 as pb
@@ -37,12 +38,12 @@ async def copy_keys(session: Session, parameters: Mapping[str, Any]) -> AsyncGen
     async with aclosing(reader.pages()) as pages:
         async for page in pages:
             for pairs in split_into_txns(page, lambda pair: len(pair.key) + len(pair.value), _MAX_KEYS):
-                await _copy(session, pairs, source, target, moves)
+                step = await _copy(session, pairs, source, target, moves)
                 done += len(pairs)
-                yield {"done": done, "of": reader.count}
+                yield {"done": done, "of": reader.count, "step": step}
 
 
-async def _copy(session: Session, pairs: list[KeyValue], source: bytes, target: bytes, moves: bool) -> None:
+async def _copy(session: Session, pairs: list[KeyValue], source: bytes, target: bytes, moves: bool) -> object:
     names = [target + pair.key[len(source) :] for pair in pairs]
     conditions = [created_at(name, 0) for name in names]
     changes = [
@@ -57,6 +58,7 @@ async def _copy(session: Session, pairs: list[KeyValue], source: bytes, target: 
     response = await session.channel.unary(methods.TXN, pb.TxnRequest(compare=conditions, success=changes))
     if not response.succeeded:
         raise RPCError(Code.FAILED_PRECONDITION, await _reason(session, names))
+    return step_of(response.header.revision, (each.key for each in conditions))
 
 
 async def _reason(session: Session, names: list[bytes]) -> str:
@@ -76,5 +78,8 @@ async def delete_level(session: Session, parameters: Mapping[str, Any]) -> Async
     async with aclosing(reader.pages()) as pages:
         async for page in pages:
             request = pb.DeleteRangeRequest(key=page[0].key, range_end=page[-1].key + b"\0")
-            done += (await session.channel.unary(methods.DELETE_RANGE, request)).deleted
-            yield {"done": done, "of": reader.count}
+            response = await session.channel.unary(methods.DELETE_RANGE, request)
+            done += response.deleted
+            span = {"first": base64_of(request.key), "end": base64_of(request.range_end)}
+            step = {"revision": str(response.header.revision), **span} if response.deleted else None
+            yield {"done": done, "of": reader.count, "step": step}

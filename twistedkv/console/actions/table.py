@@ -11,7 +11,19 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
 from typing import Any, Final
 
 import twistedkv
-from twistedkv.console.actions import changes, cluster, coordination, copying, history, levels, search, users, v2
+from twistedkv.console.actions import (
+    changes,
+    cluster,
+    coordination,
+    copying,
+    folders,
+    history,
+    levels,
+    restoring,
+    search,
+    users,
+    v2,
+)
 from twistedkv.console.sessions import Session
 
 
@@ -44,8 +56,10 @@ ACTIONS: Final[Mapping[str, Action]] = {
     "promote-member": cluster.promote_member,
     "queues": coordination.read_queues,
     "remove-member": cluster.remove_member,
+    "revision-at": folders.find_revision,
     "rights": cluster.describe_rights,
     "session": describe_session,
+    "timeline": folders.read_timeline,
     "times": history.read_times,
     "users": users.list_users,
     "v2": v2.call_v2,
@@ -56,8 +70,13 @@ STREAMS: Final[Mapping[str, Stream]] = {
     "copy": copying.copy_keys,
     "defragment": cluster.defragment,
     "delete-level": copying.delete_level,
+    "export": restoring.export_file,
     "history": history.read_history,
+    "import": restoring.import_file,
+    "restore": restoring.restore_keys,
     "search": search.search_keys,
     "sizes": levels.measure_levels,
     "snapshot": cluster.save_snapshot,
+    "table": folders.read_table,
+    "undo": restoring.undo,
 }

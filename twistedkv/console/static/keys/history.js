@@ -151,7 +151,7 @@ function Compared({ name, revisions, chosen, select }) {
  * Two values, formatted if both are of the same kind.
  * @param {{before: string, after: string, titles: string[]}} properties
  */
-function Comparison({ before, after, titles }) {
+export function Comparison({ before, after, titles }) {
   const findKind = async () => {
     const [left, right] = await Promise.all([kindsOf(before), kindsOf(after)]);
     return (before ? left : right).find((each) => (after ? right : left).includes(each));

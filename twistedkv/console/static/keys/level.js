@@ -1,18 +1,40 @@
-// A selected level: what is below it, and what can be done with all of it.
+// A selected folder: its keys as a table, its past, and what can be done with all of it.
 import { useEffect, useState } from "preact/hooks";
 import { subscribe } from "../changes/feed.js";
-import { call, follow } from "../server/api.js";
+import { Sides } from "../folder/sides.js";
+import { Table } from "../folder/table.js";
+import { Slider } from "../folder/time.js";
+import { exportFolder, importFile } from "../folder/transfer.js";
+import { ask, call, follow } from "../server/api.js";
 import { isAborted, messageOf } from "../server/request.js";
-import { keyLabel, prefixEnd } from "../shared/bytes.js";
-import { html } from "../shared/html.js";
+import { useAnswer } from "../shared/answers.js";
+import { fromText, keyLabel, prefixEnd, typedKey } from "../shared/bytes.js";
+import { html, withValue } from "../shared/html.js";
+import { emptyState, icon } from "../shared/icons.js";
 import { countLabel, sizeLabel } from "../shared/labels.js";
+import { loadStyles } from "../shared/styles.js";
 import { KeyContent } from "./detail.js";
 import { copyKeys, createKey, deleteLevel } from "./operations.js";
+import { levelOf } from "./tree.js";
 
+loadStyles("folder/style.css");
+
+const SUGGESTED = 6; // folders to compare with
+const SETTLE_MS = 150; // without typing or sliding, before the table is read
 const REFRESH_MS = 2000; // between two measurements, while keys change
 
-/** @param {{name: string, rights: import("./rights.js").KeyRights}} properties */
-export function LevelDetail({ name, rights }) {
+/** A value as it was when it last stayed the same for a moment. @template T @param {T} value */
+function useSettled(value) {
+  const [settled, setSettled] = useState(value);
+  useEffect(() => {
+    const waiting = setTimeout(() => setSettled(value), SETTLE_MS);
+    return () => clearTimeout(waiting);
+  }, [value]);
+  return settled;
+}
+
+/** @param {string} name */
+function useSize(name) {
   const [size, setSize] = useState(/** @type {server.Size | null} */ (null));
   const [isKey, setKey] = useState(false); // a key may have the name of a level
   const [error, setError] = useState("");
@@ -23,8 +45,7 @@ export function LevelDetail({ name, rights }) {
       waiting = 0;
       try {
         for await (const measured of follow("sizes", { prefixes: [name] }, request.signal)) setSize(measured);
-        const answer = await call("kv/range", { key: name, count_only: true }, request.signal);
-        setKey(Boolean(answer.count));
+        if (name) setKey(Boolean((await call("kv/range", { key: name, count_only: true }, request.signal)).count));
         setError("");
       } catch (failure) {
         if (!isAborted(failure)) setError(messageOf(failure));
@@ -41,25 +62,85 @@ export function LevelDetail({ name, rights }) {
       end();
     };
   }, [name]);
-  const count = size?.count ?? 0;
+  return { size, isKey, error };
+}
+
+/** @param {{name: string, rights: import("./rights.js").KeyRights}} properties `name` is empty for all keys */
+export function LevelDetail({ name, rights }) {
+  const { size, isKey, error } = useSize(name);
+  const [revision, setRevision] = useState(0);
+  const [other, setOther] = useState(/** @type {string | null} */ (null)); // as typed; null unless folders are compared
+  const [typed, setTyped] = useState("");
+  const [filter, past, otherLabel] = [fromText(useSettled(typed)), useSettled(revision), useSettled(other)];
+  const otherPrefix = otherLabel ? typedKey(otherLabel.endsWith("/") ? otherLabel : `${otherLabel}/`) : name;
+  const count = name ? (size?.count ?? 0) : 0; // all keys cannot be copied or deleted
+  const bytes = size && `${size.isExact ? "" : "about "}${sizeLabel(size.bytes)}`;
   const mayCopy = count > 0 && rights.mayChangeSome();
-  const mayChangeAll = count > 0 && rights.mayChange(name, prefixEnd(name));
+  const mayAdd = rights.mayChangeSome(name);
+  const compare = () => {
+    setRevision(0);
+    setOther(other === null ? "" : null);
+  };
+  /** @param {string} prefix @param {number} at */
+  const beside = (prefix, at) => html`<${Sides} key=${prefix} prefix=${name} otherPrefix=${prefix}
+    otherRevision=${String(at)} filter=${filter} rights=${rights} onReverted=${() => setRevision(0)} />`;
+  const table = () => {
+    if (other === null)
+      return past ? beside(name, past) : html`<${Table} prefix=${name} filter=${filter} rights=${rights} />`;
+    return otherPrefix === name ? emptyState("columns", "Type the name of another folder.") : beside(otherPrefix, 0);
+  };
   return html`
-    <h1>${keyLabel(name)}</h1>
-    ${error && html`<p class="error" role="alert">${error}</p>`}
-    ${size && html`<p>${countLabel(count, "key")}, ${size.isExact ? "" : "about "}${sizeLabel(size.bytes)}</p>`}
-    <div class="toolbar">
+    <h1>${keyLabel(name) || "All keys"}</h1>
+    ${error && !size && html`<p class="error" role="alert">${error}</p>`}
+    <div class="toolbar about">
+      <span>${size && `${countLabel(size.count, "key")}, ${bytes}`}</span>
       <a class="button" href="#/changes/${encodeURIComponent(keyLabel(name))}">Watch changes</a>
-      ${rights.mayChangeSome(name) && html`<button onClick=${() => createKey(keyLabel(name))}>New key here</button>`}
       ${mayCopy && html`<button onClick=${() => copyKeys(name, false, count)}>Copy to…</button>`}
       ${
-        mayChangeAll &&
+        count > 0 &&
+        rights.mayChange(name, prefixEnd(name)) &&
         html`
           <button onClick=${() => copyKeys(name, true, count)}>Rename</button>
           <button class="danger" onClick=${() => deleteLevel(name, count)}>Delete</button>
         `
       }
     </div>
+    <div class="toolbar tools">
+      ${mayAdd && name && html`<button onClick=${() => createKey(keyLabel(name))}>${icon("plus")}New key here</button>`}
+      ${name && html`<button aria-pressed=${other !== null} onClick=${compare}>${icon("columns")}Compare</button>`}
+      <button onClick=${() => exportFolder(name, revision)}>${icon("download")}Export</button>
+      ${mayAdd && html`<button onClick=${() => importFile(name)}>${icon("upload")}Import</button>`}
+      <input type="search" placeholder="Filter by name or value" aria-label="Filter by name or value"
+        spellcheck=${false} value=${typed} onInput=${withValue(setTyped)} />
+    </div>
+    ${
+      other === null
+        ? html`<${Slider} prefix=${name} revision=${revision} onChange=${setRevision} />`
+        : html`<${OtherFolder} name=${name} other=${other} onChange=${setOther} />`
+    }
+    ${(size || !error) && table()}
     ${isKey && html`<h2>The key with this name</h2><${KeyContent} name=${name} rights=${rights} />`}
   `;
+}
+
+/**
+ * A field for the folder to compare with. It suggests those beside this one, and begins with the first.
+ * @param {{name: string, other: string, onChange: (other: string | ((typed: string) => string)) => void}} properties
+ */
+function OtherFolder({ name, other, onChange }) {
+  const [siblings = []] = useAnswer(async (signal) => {
+    const { entries } = await ask("level", { prefix: btoa(levelOf(atob(name).slice(0, -1))), flat: false }, signal);
+    const found = entries.filter((each) => each.isLevel && each.name !== name).map((each) => keyLabel(each.name));
+    if (!signal.aborted) onChange((typed) => typed || (found[0] ?? ""));
+    return found;
+  }, []);
+  /** @param {string} label */
+  const suggestion = (label) => html`<button onClick=${() => onChange(label)}>${label}</button>`;
+  return html`<div class="time">
+    <label><span>${icon("columns")} Compare with</span>
+      <input list="siblings" spellcheck=${false} autocomplete="off" value=${other} onInput=${withValue(onChange)} />
+    </label>
+    <datalist id="siblings">${siblings.map((each) => html`<option value=${each} />`)}</datalist>
+    <div class="jumps">${siblings.length > 1 && siblings.slice(0, SUGGESTED).map(suggestion)}</div>
+  </div>`;
 }

@@ -1,9 +1,10 @@
 // Creates, copies, renames and deletes keys and levels, after saying what will happen.
 import { call, follow } from "../server/api.js";
 import { addressOf, fromText, keyLabel, typedKey } from "../shared/bytes.js";
-import { confirm, notify } from "../shared/dialogs.js";
+import { confirm } from "../shared/dialogs.js";
 import { html } from "../shared/html.js";
-import { countLabel, numberLabel } from "../shared/labels.js";
+import { countLabel } from "../shared/labels.js";
+import { carryOut, changeIfUnchanged, offerUndo } from "./changing.js";
 
 const CAREFUL = 100; // to delete more keys than this, the user has to type their prefix
 
@@ -24,36 +25,12 @@ export async function createKey(start) {
     action: "Create",
     act: async (fields) => {
       const name = typedKey(fields.name);
-      /** @type {etcd.Put} */
-      const put = { key: name, value: fromText(fields.value) };
-      if (fields.ttl) put.lease = (await call("lease/grant", { TTL: fields.ttl })).ID;
-      const answer = await call("kv/txn", {
-        compare: [{ key: name, target: "CREATE", result: "EQUAL", create_revision: "0" }],
-        success: [{ request_put: put }],
-      });
-      if (!answer.succeeded) throw new Error("This key already exists.");
+      const lease = fields.ttl ? (await call("lease/grant", { TTL: fields.ttl })).ID : undefined;
+      const edit = { name, value: fromText(fields.value), revision: "0", lease };
+      if (!(await changeIfUnchanged([edit], `Created ${keyLabel(name)}.`))) throw new Error("This key already exists.");
       go(name);
     },
   });
-}
-
-/**
- * Report the progress of a stream until it ends, or the user cancels it. Returns how many keys are done.
- * @param {AsyncIterable<server.Progress>} stream
- * @param {string} verb
- * @param {(text: string) => void} report
- * @param {AbortSignal} signal
- */
-async function carryOut(stream, verb, report, signal) {
-  let last = { done: 0, of: 0 };
-  try {
-    for await (last of stream) {
-      report(`${verb} ${numberLabel(last.done)} of ${countLabel(last.of, "key")}…`);
-    }
-  } finally {
-    if (signal.aborted) notify(`Stopped. ${verb} ${numberLabel(last.done)} of ${countLabel(last.of, "key")}.`);
-  }
-  return last.done;
 }
 
 /**
@@ -75,9 +52,8 @@ export async function copyKeys(name, moves, count = 0) {
       // Without the separator, "a/b" would become "cb" if somebody renames "a/" to "c".
       const target = typedKey(isLevel && !fields.name.endsWith("/") ? `${fields.name}/` : fields.name);
       const parameters = { from: name, to: target, isLevel, moves };
-      const done = await carryOut(follow("copy", parameters, signal), moves ? "Renamed" : "Copied", report, signal);
+      const done = await carryOut(follow("copy", parameters, signal), moves ? "Renamed" : "Copied", report);
       if (!done) throw new Error("The key no longer exists.");
-      notify(`${moves ? "Renamed" : "Copied"} ${countLabel(done, "key")}.`);
       go(target);
     },
   });
@@ -85,14 +61,16 @@ export async function copyKeys(name, moves, count = 0) {
 
 /** @param {string} name base64 */
 export async function deleteKey(name) {
-  const done = await confirm({
+  await confirm({
     title: `Delete ${keyLabel(name)}?`,
     content: html`<p>You can put the key back from its history until the history is compacted.</p>`,
     action: "Delete",
     dangerous: true,
-    act: () => call("kv/deleterange", { key: name }),
+    act: async () => {
+      const { deleted, header } = await call("kv/deleterange", { key: name });
+      offerUndo(`Deleted ${keyLabel(name)}.`, deleted ? [{ revision: header.revision, keys: [name] }] : []);
+    },
   });
-  if (done) notify(`Deleted ${keyLabel(name)}.`);
 }
 
 /** @param {string} name base64 of the prefix @param {number} count */
@@ -103,6 +81,7 @@ export async function deleteLevel(name, count) {
     title: `Delete ${countLabel(count, "key")}?`,
     content: html`
       <p>Deletes all keys that start with <code>${expected}</code>.</p>
+      <p>You can bring them back until the history is compacted.</p>
       ${
         needsName &&
         html`<label>Type <code>${expected}</code> to confirm
@@ -114,8 +93,7 @@ export async function deleteLevel(name, count) {
     dangerous: true,
     act: async (fields, report, signal) => {
       if (needsName && fields.name !== expected) throw new Error(`Type exactly ${expected} to confirm.`);
-      const done = await carryOut(follow("delete-level", { prefix: name }, signal), "Deleted", report, signal);
-      notify(`Deleted ${countLabel(done, "key")}.`);
+      await carryOut(follow("delete-level", { prefix: name }, signal), "Deleted", report);
     },
   });
   if (done) go("");

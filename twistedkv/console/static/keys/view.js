@@ -17,6 +17,7 @@ import { KeyTree, levelOf } from "./tree.js";
 loadStyles("keys/style.css");
 
 const SEARCH_PAUSE_MS = 150; // without typing, before the search begins
+const ALL_KEYS = "%"; // in an address; no key has it, because "%" is written as "%25"
 
 function useTree() {
   const [, redraw] = useState(0);
@@ -38,7 +39,7 @@ function useTree() {
 
 /** @param {{path: string}} properties */
 export function View({ path }) {
-  const selected = fromAddress(path);
+  const selected = path === ALL_KEYS ? "" : fromAddress(path);
   const tree = useTree();
   const [prefix, setPrefix] = useState("");
   const [isFlat, setFlat] = useState(false);
@@ -55,7 +56,7 @@ export function View({ path }) {
   }, [prefix, isFlat, isAnywhere]);
   useEffect(() => void tree.reveal(atob(selected)), [selected]);
 
-  const isLevel = selected && atob(selected).endsWith("/");
+  const isLevel = !selected || atob(selected).endsWith("/");
   const create = () => createKey(keyLabel(btoa(levelOf(atob(selected)))) || (isAnywhere ? "" : prefix));
   const type = withValue((typed) => {
     setPrefix(typed);
@@ -82,7 +83,7 @@ export function View({ path }) {
     ? ["No key starts with this text.", "No key contains this text."]
     : ["Keys that start with this text", "Keys that contain this text"];
   const scope = progress ? "Searching in all names…" : found[Number(isAnywhere)];
-  return html`<div class="split ${selected ? "has-detail" : ""}">
+  return html`<div class="split keys ${path ? "has-detail" : ""}">
     <section class="browser" aria-label="Browse">
       <div class="toolbar">
         <input
@@ -124,9 +125,9 @@ export function View({ path }) {
       <${Rows} tree=${tree} selected=${atob(selected)} />
     </section>
     <section class="detail" aria-label="Selection">
-      ${selected && html`<p class="back"><a href="#/keys">← All keys</a></p>`}
-      ${!selected && html`<${Overview} />`}
-      ${selected && html`<${isLevel ? LevelDetail : KeyDetail} key=${selected} name=${selected} rights=${rights} />`}
+      ${path && html`<p class="back"><a href="#/keys">← All keys</a></p>`}
+      ${!path && html`<${Overview} />`}
+      ${path && html`<${isLevel ? LevelDetail : KeyDetail} key=${selected} name=${selected} rights=${rights} />`}
     </section>
   </div>`;
 }

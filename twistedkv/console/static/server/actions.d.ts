@@ -22,8 +22,10 @@ declare namespace server {
     "promote-member": [{ id: string }, null];
     queues: [{ names: string[] }, Queue[]];
     "remove-member": [{ id: string }, null];
+    "revision-at": [{ time: number }, number];
     rights: [Empty, Rights];
     session: [Empty, Session];
+    timeline: [{ prefix: string }, { oldest: number; newest: number; hasTimes: boolean }];
     times: [{ revisions: string[] }, Record<string, number>];
     users: [Empty, Users];
     v2: [{ key: string; method?: "PUT" | "DELETE"; form?: object }, { node: etcd.V2Node }];
@@ -36,6 +38,20 @@ declare namespace server {
     copy: [{ from: string; to: string; isLevel: boolean; moves: boolean }, Progress];
     defragment: [{ ids: string[] }, { id: string; size: number; newSize?: number }];
     "delete-level": [{ prefix: string }, Progress];
+    export: [
+      { prefix: string; revision: string; isYaml: boolean; isPreview?: boolean },
+      Progress & { text: string; names: string[] },
+    ];
+    import: [
+      { name: string; content: string; from: string; to: string; nested: string; isPreview?: boolean },
+      Progress | Plan,
+    ];
+    restore: [Sides & { names?: string[]; filter?: string; seen?: string; isPreview?: boolean }, Progress | Plan];
+    table: [
+      Partial<Sides> & { prefix: string; filter: string; order: Order; isDescending: boolean; limit: number },
+      Progress | Table,
+    ];
+    undo: [{ steps: Step[] }, { done: number; kept: number; skipped: number }];
     history: [{ key: string }, Revision[] | { compacted: string }];
     search: [{ part: string; after: string }, { entries: Entry[]; last: string; left: number; more?: boolean }];
     sizes: [{ prefixes: string[] }, Size & { name: string }];
@@ -49,11 +65,21 @@ declare namespace server {
   type Entry = { name: string; isLevel?: boolean; lease?: string };
   type Level = { entries: Entry[]; more: boolean; revision?: string; isRestricted?: boolean };
   type Size = { count: number; bytes: number; isExact: boolean };
-  type Progress = { done: number; of: number };
+  type Progress = { done: number; of: number; step?: Step | null; isReading?: boolean };
   type Preview = { revision: string; bytes: number; preview: string };
   type Revision = Preview & { time: number; change: string };
   type Change = Preview & { name: string; isDeleted: boolean; isNew: boolean; lease: string };
   type Batch = { revision: string; changes: Change[]; skipped: number; skippedLeases?: string[] };
+
+  // Folders
+  type Order = "name" | "value" | "changed";
+  type Sides = { prefix: string; otherPrefix: string; otherRevision: string };
+  type Cell = { start: string; bytes: number; revision: string; lease: string };
+  type Row = { name: string; left: Cell | null; right: Cell | null; differs?: boolean };
+  type Table = { rows: Row[]; count: number; differing: number; times: Record<string, number> };
+  type Step = { revision: string } & ({ keys: string[] } | { first: string; end: string });
+  type Counts = Record<"created" | "changed" | "deleted" | "skipped" | "transactions", number>;
+  type Plan = Counts & { changes: Row[]; same?: number; seen?: string };
 
   // Leases and locks
   type Lease = { id: string; ttl: number; granted: number; count: number; keys: string[]; queues: string[] };

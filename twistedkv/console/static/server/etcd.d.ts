@@ -5,10 +5,8 @@ declare namespace etcd {
   type Range = { key?: string; range_end?: string };
   type Permission = Range & { permType?: "READ" | "WRITE" | "READWRITE" };
   type Put = { key: string; value: string; lease?: string; ignore_lease?: boolean };
-  type Compare = { key: string; result: "EQUAL" } & (
-    | { target: "MOD"; mod_revision: string }
-    | { target: "CREATE"; create_revision: string }
-  );
+  type Compare = { key: string; result: "EQUAL"; target: "MOD"; mod_revision: string };
+  type Operation = { request_put?: Put; request_range?: Range; request_delete_range?: Range };
   type KeyValue = {
     key: string;
     value?: string;
@@ -34,9 +32,12 @@ declare namespace etcd {
     "auth/user/get": [{ name: string }, { roles?: string[] }];
     "auth/user/grant": [{ user: string; role: string }, Header];
     "auth/user/revoke": [{ name: string; role: string }, Header];
-    "kv/deleterange": [Range, Header];
+    "kv/deleterange": [Range, Header & { deleted?: string }];
     "kv/range": [Range & { revision?: string; count_only?: boolean }, Header & { kvs?: KeyValue[]; count?: string }];
-    "kv/txn": [{ compare: Compare[]; success: { request_put: Put }[] }, { succeeded?: boolean }];
+    "kv/txn": [
+      { compare?: Compare[]; success: Operation[] },
+      Header & { succeeded?: boolean; responses?: { response_range?: { kvs?: KeyValue[] } }[] },
+    ];
     "lease/grant": [{ TTL: string }, { ID: string }];
     "lease/leases": [Empty, Header & { leases?: { ID: string }[] }];
     "lease/revoke": [{ ID: string }, Header];

@@ -3,6 +3,8 @@ import { render } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 import { messageOf } from "../server/request.js";
 import { fieldsOf, focusOn, html } from "./html.js";
+import { icon } from "./icons.js";
+import { useShortcut } from "./shortcuts.js";
 
 /**
  * Show a dialog until it is closed, and then give the focus back to the element that had it.
@@ -98,6 +100,53 @@ export function notify(text) {
   const notice = document.createElement("p");
   notice.className = "notice";
   notice.textContent = text;
-  document.getElementById("notices")?.append(notice);
+  document.getElementById("notices")?.prepend(notice);
   setTimeout(() => notice.remove(), 6000);
+}
+
+/** @typedef {{text: string, action: string, act: (report: (text: string) => void) => Promise<void>}} Offer */
+
+const MAX_OFFERS = 20;
+/** The last one is shown. When it was taken, the one before it returns. @type {Offer[]} */
+let offers = [];
+const offerPlace = document.createElement("div");
+
+/**
+ * Show a message with a button until it is closed, or the next such message covers it.
+ * @param {string} text @param {string} action the button's text
+ * @param {Offer["act"]} act if it fails, the message shows the error, and the button stays
+ */
+export function offer(text, action, act) {
+  showOffers([...offers.slice(1 - MAX_OFFERS), { text, action, act }]);
+}
+
+/** @param {Offer[]} all */
+function showOffers(all) {
+  offers = all;
+  const last = offers.at(-1);
+  if (!offerPlace.isConnected) document.getElementById("notices")?.append(offerPlace);
+  render(last && html`<${OfferNotice} key=${last} offered=${last} />`, offerPlace);
+}
+
+/** @param {{offered: Offer}} properties */
+function OfferNotice({ offered }) {
+  const [text, setText] = useState(offered.text);
+  const [isBusy, setBusy] = useState(false);
+  const take = async () => {
+    if (isBusy) return;
+    setBusy(true);
+    try {
+      await offered.act(setText);
+      showOffers(offers.filter((each) => each !== offered));
+    } catch (failure) {
+      setText(messageOf(failure));
+      setBusy(false);
+    }
+  };
+  useShortcut("u", `${offered.action} the last change`, take);
+  return html`<p class="notice">
+    <span>${text}</span>
+    <button disabled=${isBusy} onClick=${take}>${icon("undo")}${offered.action}</button>
+    <button class="quiet" aria-label="Dismiss the message" onClick=${() => showOffers([])}>×</button>
+  </p>`;
 }

@@ -1,0 +1,195 @@
+"""A folder as a table, its past, another folder beside it, export, import and undo."""
+
+import json
+import re
+from pathlib import Path
+
+from playwright.sync_api import expect
+
+from tests.console.browser import NARROW, SharedServerCase
+from twistedkv.pb import rpc_pb2 as pb
+
+MARKUP = "<img src=x onerror=alert(1)>"
+
+
+class FolderCase(SharedServerCase):
+    def open_folder(self, prefix, pairs, **settings):
+        self.open_with(pairs, **settings)
+        self.page.evaluate("(prefix) => { location.hash = '#/keys/' + prefix }", prefix)
+        self.names = self.page.get_by_role("region", name="Selection").get_by_role("rowheader")
+
+    def data(self):
+        return {each.key.decode(): each.value.decode() for each in self.everything().kvs}
+
+    def everything(self):
+        return self.call(pb.RangeRequest(key=b"\0", range_end=b"\0"))
+
+    def undo(self):
+        self.press("Undo")
+        expect(self.page.locator("#notices")).to_contain_text("Undone")
+
+
+class TableTests(FolderCase):
+    def test_edit_in_place(self):
+        """Switches, a text and a deletion are saved in one revision after one diff, keep leases, and can be undone."""
+        flags = {"f/a": "false", "f/b": "On", "f/gone": "x", f"f/{MARKUP}": MARKUP}
+        lease = self.call(pb.LeaseGrantRequest(TTL=3000)).ID
+        self.call(pb.PutRequest(key=b"f/leased", value=b"1", lease=lease))
+        self.open_folder("f/", flags)
+        page, before = self.page, self.everything().header.revision
+        expect(page.get_by_role("row", name="leased")).to_contain_text(re.compile(r"(ago|now).*min.* left", re.DOTALL))
+        expect(page.get_by_label(f"Value of f/{MARKUP}")).to_have_value(MARKUP)
+        for name in ("f/a", "f/b"):
+            page.get_by_role("switch", name=name).click()
+        self.press("Remove f/gone")
+        page.get_by_label("Value of f/leased").fill(MARKUP)
+        page.keyboard.press("Enter")
+        expect(self.dialog().get_by_role("rowheader")).to_have_count(4)
+        expect(self.dialog()).to_contain_text(MARKUP)
+        self.confirm("Save")
+        expect(self.names).to_have_count(4)
+        self.assertEqual(self.data(), {"f/a": "true", "f/b": "Off", "f/leased": MARKUP, f"f/{MARKUP}": MARKUP})
+        self.assertEqual((self.everything().header.revision, self.everything().kvs[-1].lease), (before + 1, lease))
+        self.undo()
+        self.assertEqual(self.data(), flags | {"f/leased": "1"})
+
+    def test_conflict(self):
+        """The diff names a key that somebody has changed since it was edited, and a later change stops the saving."""
+        self.open_folder("f/", {"f/a": "1", "f/b": "1"})
+        for name in ("f/a", "f/b"):
+            self.page.get_by_label(f"Value of {name}").fill("mine")
+        self.put_all({"f/a": "theirs"})
+        self.press("Review and save")
+        expect(self.dialog().get_by_role("alert")).to_contain_text("f/a")
+        self.put_all({"f/b": "theirs"})
+        self.confirm("Save")
+        expect(self.dialog().get_by_role("alert")).to_have_count(2)
+        self.assertEqual(self.data(), {"f/a": "theirs", "f/b": "theirs"})
+        self.confirm("Cancel")
+        self.press("Discard the change of f/a")
+        self.page.get_by_role("button", name="Discard", exact=True).click()
+        expect(self.page.get_by_label("Value of f/b")).to_have_value("theirs")
+
+    def test_sort_and_filter(self):
+        """Order and filter cover keys beyond the first rows. Secrets are hidden, and long values are not fields."""
+        pairs = {f"f/{number:03}": f"v{999 - number}" for number in range(150)}
+        self.open_folder("f/", pairs | {"f/x/db_password": "hunter2", "f/x/lines": "a\nb"}, size=NARROW)
+        expect(self.names).to_have_count(100)
+        self.press("Show more rows")
+        expect(self.names).to_have_count(152)
+        self.page.get_by_role("button", name="Value", exact=True).click()
+        expect(self.names.nth(2)).to_have_text("149")
+        self.page.get_by_label("Filter by name or value").fill("X/")
+        expect(self.names).to_have_text(["x/lines", "x/db_password"])
+        expect(self.page.get_by_label("Value of f/").and_(self.page.get_by_role("textbox"))).to_have_count(0)
+        self.press("Show the value of f/x/db_password")
+        expect(self.page.get_by_label("Value of f/").and_(self.page.get_by_role("textbox"))).to_have_value("hunter2")
+        self.assertEqual(self.page.locator(".detail").evaluate("(each) => each.scrollWidth"), NARROW[0])
+
+
+class TimeTests(FolderCase):
+    def test_bring_back_a_folder(self):
+        """The slider shows a deleted folder, and more keys than fit into a transaction are brought back."""
+        old = {f"gone/{number}": MARKUP for number in range(130)}
+        self.open_folder("%", old | {"kept": "1"})
+        self.call(pb.DeleteRangeRequest(key=b"gone/", range_end=b"gone0"))
+        slider = self.page.get_by_role("slider")
+        expect(slider).to_have_attribute("max", str(self.everything().header.revision))
+        slider.press("ArrowLeft")
+        expect(self.page.get_by_role("row").nth(1)).to_contain_text(f"{MARKUP}deleted since")
+        expect(slider).to_have_attribute("aria-valuetext", re.compile(r"\d:\d\d"))
+        self.press("Revert all 130")
+        expect(self.dialog()).to_contain_text("2 transactions")
+        self.confirm("Revert")
+        expect(self.page.get_by_label("Value of gone/0", exact=True)).to_have_value(MARKUP)
+        self.assertEqual(self.data(), old | {"kept": "1"})
+
+    def test_revert_chosen_keys(self):
+        """Only the chosen keys are reverted. A time before the history shows the oldest revision."""
+        self.put_all({"f/a": "old", "f/b": "old"})
+        self.call(pb.CompactionRequest(revision=self.everything().header.revision))
+        self.open_folder("f/", {"f/a": "new", "f/b": "new"})
+        self.press("1 hour ago")
+        self.page.get_by_label("Choose f/b").check()
+        self.press("Revert 1 key")
+        expect(self.dialog().get_by_role("rowheader")).to_have_text(["f/b"])
+        self.confirm("Revert")
+        expect(self.page.get_by_label("Value of f/b")).to_have_value("old")
+        self.assertEqual(self.data(), {"f/a": "new", "f/b": "old"})
+
+    def test_undo_of_other_changes(self):
+        """A new key and a deleted folder can be undone, the last change first, also by keyboard."""
+        self.open_folder("f/", {"f/a": "1", "f/sub/b": "2"})
+        self.press("New key here")
+        self.confirm("Create", name="f/new", value="3")
+        expect(self.page.get_by_role("heading", name="f/new")).to_be_visible()
+        self.page.go_back()
+        self.page.get_by_text("3 keys").last.wait_for()
+        self.page.get_by_role("button", name="Delete", exact=True).click()
+        self.confirm("Delete 3 keys")
+        expect(self.page.locator("#notices")).to_contain_text("Deleted 3 keys")
+        self.undo()
+        self.assertEqual(self.data(), {"f/a": "1", "f/new": "3", "f/sub/b": "2"})
+        expect(self.page.locator("#notices")).to_contain_text("Created f/new")
+        self.page.keyboard.press("u")
+        expect(self.page.get_by_role("button", name="Undo")).to_have_count(0)
+        self.assertEqual(self.data(), {"f/a": "1", "f/sub/b": "2"})
+
+
+class TransferTests(FolderCase):
+    def test_compare_and_copy(self):
+        """A folder is compared with its neighbour, line by line, too, and a chosen key is copied across."""
+        pairs = {"c/prod/a": "1", "c/test/a": "1", "c/prod/b": "x\ny", "c/test/b": f"x\n{MARKUP}", "c/test/c": "3"}
+        self.open_folder("c/prod/", pairs)
+        self.press("Compare")
+        expect(self.names).to_have_text(["b", "c", "a"])
+        self.press("line by line")
+        expect(self.page.locator(".difference .changed")).to_have_text(f"y{MARKUP}")
+        self.page.get_by_label("Choose c/prod/c").check()
+        self.press("Copy 1 key to prod/")
+        expect(self.dialog().get_by_role("rowheader")).to_have_text(["c/prod/c"])
+        self.confirm("Copy")
+        expect(self.names).to_have_text(["b", "a", "c"])
+        self.assertEqual(self.data(), pairs | {"c/prod/c": "3"})
+
+    def test_export_and_import(self):
+        """An export is imported under another prefix after a preview, and that can be undone."""
+        pairs = {"a/1": MARKUP, "a/2": "ü", "b/2": "other"}
+        self.open_folder("a/", pairs)
+        self.press("Export")
+        expect(self.dialog().locator("pre")).to_contain_text(MARKUP)
+        with self.page.expect_download() as download:
+            self.confirm("Download")
+        path = download.value.path()
+        self.assertEqual(
+            json.loads(Path(path).read_text()), [{"key": key, "value": pairs[key]} for key in ("a/1", "a/2")]
+        )
+        self.press("Import")
+        self.dialog().get_by_label("File").set_input_files(path)
+        expect(self.dialog()).to_contain_text("2 unchanged")
+        self.dialog().get_by_label("start with").fill("a/")
+        self.dialog().get_by_label("replace").fill("b/")
+        expect(self.dialog().get_by_role("rowheader")).to_have_text(["b/1", "b/2"])
+        self.assertEqual(self.data(), pairs)
+        self.confirm("Import")
+        expect(self.dialog()).to_have_count(0)
+        self.assertEqual(self.data(), pairs | {"b/1": MARKUP, "b/2": "ü"})
+        self.undo()
+        self.assertEqual(self.data(), pairs)
+
+    def test_files_of_other_programs(self):
+        """Variables go into the folder, nested JSON becomes keys, and an invalid file cannot be imported."""
+        self.open_folder("a/", {"a/1": "1"})
+        self.press("Import")
+        for name, content, keys in (
+            (".env", "\ufeffHOST=db\r\n", ["a/HOST"]),
+            ("settings.json", '{"db": {"port": 1}}', ["a/db/port"]),
+            ("broken.json", '[{"key": "x", "value": "1"}, {', []),
+        ):
+            file = {"name": name, "mimeType": "text/plain", "buffer": content.encode()}
+            self.dialog().get_by_label("File").set_input_files(file)
+            expect(self.dialog().get_by_role("rowheader")).to_have_text(keys)
+        expect(self.dialog().get_by_role("alert")).to_contain_text("broken.json")
+        self.confirm("Import")
+        expect(self.dialog().get_by_role("alert")).to_have_count(2)
+        self.assertEqual(self.data(), {"a/1": "1"})

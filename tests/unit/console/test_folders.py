@@ -1,0 +1,155 @@
+"""The table of a folder, and what changes many keys, with a server in memory."""
+
+from base64 import b64decode, b64encode
+from random import Random
+
+from twisted.python.failure import Failure
+
+from tests.support.memorycluster import MemoryClusterCase
+from twistedkv.client import methods
+from twistedkv.console.actions.copying import copy_keys, delete_level
+from twistedkv.console.actions.folders import read_table, read_timeline
+from twistedkv.console.actions.restoring import import_file, restore_keys, undo
+from twistedkv.console.sessions import ReadOnlyError, Session
+from twistedkv.errors import RPCError
+from twistedkv.pb import rpc_pb2 as pb
+
+
+def encoded(text):
+    return b64encode(text.encode()).decode()
+
+
+class FolderTests(MemoryClusterCase):
+    def setUp(self):
+        super().setUp()
+        self.session = Session(self.channel())
+
+    def ask(self, method, request):
+        return self.run_now(self.session.channel.unary(method, request))
+
+    def write(self, pairs, lease=0):
+        """Put keys, or delete those whose value is None. Returns the last revision."""
+        operations = [
+            pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=key.encode()))
+            if value is None
+            else pb.RequestOp(request_put=pb.PutRequest(key=key.encode(), value=value.encode(), lease=lease))
+            for key, value in pairs.items()
+        ]
+        parts = [pb.TxnRequest(success=operations[at : at + 100]) for at in range(0, len(operations), 100)]
+        return [self.ask(methods.TXN, each) for each in parts][-1].header.revision
+
+    def data(self, field="value"):
+        pairs = self.ask(methods.RANGE, pb.RangeRequest(key=b"\0", range_end=b"\0")).kvs
+        return {each.key.decode(): each.value.decode() if field == "value" else each.lease for each in pairs}
+
+    def lines(self, stream, **parameters):
+        """All lines of a stream. Parameters that are keys are given as text."""
+        for name in parameters.keys() & {"prefix", "otherPrefix", "filter", "from", "to"}:
+            parameters[name] = encoded(parameters[name])
+
+        async def read():
+            return [each async for each in stream(self.session, parameters)]
+
+        running = self.begin(read())
+        for _ in range(100):  # for the pauses between pages
+            if not running.called:
+                self.cluster.advance(0.01)
+        if isinstance(running.result, Failure):
+            self.failureResultOf(running).raiseException()
+        return self.successResultOf(running)
+
+    def undo(self, lines):
+        return self.lines(undo, steps=[each["step"] for each in lines if each.get("step")])[-1]
+
+    def test_orders(self):
+        """The rows are the first of all keys that match, in each order and direction, however many there are."""
+        dice = Random(1)
+        pairs = {f"a/{number:04}": dice.choice(["red", "Green", "blue"]) + str(dice.random()) for number in range(2500)}
+        self.write(pairs | {"b": "green"})
+        for order, is_descending, text, expected in (
+            ("name", False, "", sorted(pairs)),
+            ("name", True, "", sorted(pairs, reverse=True)),
+            ("changed", True, "", sorted(pairs, reverse=True)),
+            ("value", False, "", sorted(pairs, key=lambda key: pairs[key].lower())),
+            ("name", False, "GREEN 249", [key for key in pairs if "G" in pairs[key] and "249" in key + pairs[key]]),
+        ):
+            query = {"order": order, "isDescending": is_descending, "filter": text}
+            table = self.lines(read_table, prefix="a/", limit=50, **query)[-1]
+            self.assertEqual([f"a/{b64decode(row['name']).decode()}" for row in table["rows"]], expected[:50], query)
+            self.assertEqual(table["count"], len(expected))
+
+    def test_differences_first(self):
+        """Beside its past, the keys that differ come first, and are counted beyond the limit."""
+        past = self.write({"a/1": "same", "a/2": "old", "a/3": "old"})
+        self.write({"a/2": None, "a/3": "new", "a/4": "new"})
+        query = {"order": "name", "isDescending": False, "otherPrefix": "a/", "otherRevision": past}
+        (table,) = self.lines(read_table, prefix="a/", limit=2, **query)
+        self.assertEqual([(b64decode(row["name"]), bool(row["left"])) for row in table["rows"]], [(b"2", 0), (b"3", 1)])
+        self.assertEqual((table["count"], table["differing"]), (4, 3))
+
+    def test_timeline(self):
+        """The timeline begins at the last compaction."""
+        revisions = [self.write({"a": str(number)}) for number in range(3)]
+        self.ask(methods.COMPACT, pb.CompactionRequest(revision=revisions[1]))
+        line = self.run_now(read_timeline(self.session, {"prefix": ""}))
+        self.assertEqual([line["oldest"], line["newest"]], revisions[1:])
+
+    def test_large_revert_and_its_undo(self):
+        """The preview counts the transactions of a revert, and all of them can be undone."""
+        old = {f"a/{number}": "old" for number in range(300)}
+        sides = {"prefix": "a/", "otherPrefix": "a/", "otherRevision": self.write(old)}
+        self.write(dict.fromkeys(list(old)[:200]) | {"a/299": "new", "a/later": "new"})
+        new = self.data()
+        plan = self.lines(restore_keys, isPreview=True, **sides)[-1]
+        self.assertEqual([plan[each] for each in ("created", "changed", "deleted", "transactions")], [200, 1, 1, 2])
+        self.assertEqual(self.data(), new)
+        lines = self.lines(restore_keys, seen=plan["seen"], **sides)
+        self.assertEqual(self.data(), old)
+        self.assertEqual(self.undo(lines), {"done": 202, "kept": 0, "skipped": 0})
+        self.assertEqual(self.data(), new)
+
+    def test_change_after_the_preview(self):
+        """What was written after the preview is not overwritten."""
+        sides = {"prefix": "", "otherPrefix": "", "otherRevision": self.write({"a": "1"})}
+        self.write({"a": "2"})
+        plan = self.lines(restore_keys, isPreview=True, **sides)[-1]
+        self.write({"a": "3"})
+        self.assertRaises(RPCError, self.lines, restore_keys, seen=plan["seen"], **sides)
+        self.assertEqual(self.data(), {"a": "3"})
+
+    def test_copy_across(self):
+        """A copy keeps the leases of the target, and deletes only keys that are named."""
+        for lease in (7, 8):
+            self.ask(methods.LEASE_GRANT, pb.LeaseGrantRequest(ID=lease, TTL=100))
+        self.write({"s/both": "s", "s/new": "s"}, lease=7)
+        self.write({"p/both": "p", "p/own": "p"}, lease=8)
+        sides = {"prefix": "p/", "otherPrefix": "s/", "otherRevision": 0}
+        self.lines(restore_keys, **sides)
+        self.assertEqual(self.data("lease"), {"p/both": 8, "p/new": 0, "p/own": 8, "s/both": 7, "s/new": 7})
+        self.lines(restore_keys, names=[encoded("own")], **sides)
+        self.assertEqual(self.data(), dict.fromkeys(["p/both", "p/new", "s/both", "s/new"], "s"))
+
+    def test_undo_leaves_later_changes(self):
+        """Undoing a deletion skips keys that were written since or have lost their lease, and no other key returns."""
+        self.ask(methods.LEASE_GRANT, pb.LeaseGrantRequest(ID=7, TTL=100))
+        self.write({"a/1": "old", "a/2": "old", "a/3": "old"})
+        self.write({"a/2": None})
+        self.write({"a/leased": "old"}, lease=7)
+        lines = self.lines(delete_level, prefix="a/")
+        self.write({"a/3": "theirs"})
+        self.ask(methods.LEASE_REVOKE, pb.LeaseRevokeRequest(ID=7))
+        self.assertEqual(self.undo(lines), {"done": 1, "kept": 1, "skipped": 1})
+        self.assertEqual(self.data(), {"a/1": "old", "a/3": "theirs"})
+
+    def test_undo_rename(self):
+        """Undoing a rename restores the old names and deletes the new ones."""
+        pairs = {f"a/{number}": str(number) for number in range(120)}
+        self.write(pairs)
+        self.undo(self.lines(copy_keys, **{"from": "a/", "to": "b/"}, isLevel=True, moves=True))
+        self.assertEqual(self.data(), pairs)
+
+    def test_read_only(self):
+        """A read-only console refuses all that changes keys."""
+        self.session.is_read_only = True
+        for stream in (restore_keys, undo, import_file):
+            self.assertRaises(ReadOnlyError, self.lines, stream)

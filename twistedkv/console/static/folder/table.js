@@ -1,0 +1,183 @@
+// The keys of a folder as they are now. Values are edited in place, and saved together.
+import { useState } from "preact/hooks";
+import { changeIfUnchanged } from "../keys/changing.js";
+import { TimeLeft } from "../keys/rows.js";
+import { call } from "../server/api.js";
+import { messageOf } from "../server/request.js";
+import { addressOf, fromText, keyLabel } from "../shared/bytes.js";
+import { confirm } from "../shared/dialogs.js";
+import { html, withValue } from "../shared/html.js";
+import { emptyState, icon } from "../shared/icons.js";
+import { countLabel, timeLabel } from "../shared/labels.js";
+import { Secret } from "../shared/secrets.js";
+import { ChangeList } from "./preview.js";
+import { isWhole, joined, nameLink, shortValue, textOf, useTable } from "./rows.js";
+
+const MAX_EDITS = 128; // the usual limit of a transaction
+const SWITCHES = [
+  ["false", "true"],
+  ["off", "on"],
+  ["no", "yes"],
+  ["disabled", "enabled"],
+].flatMap((words) => [
+  words,
+  words.map((word) => word.toUpperCase()),
+  words.map((word) => word[0].toUpperCase() + word.slice(1)),
+]);
+
+/**
+ * Edits that are not saved, by key; `text` is null to delete it. The user may look at other keys meanwhile.
+ * @type {Map<string, {text: string | null, revision: string}>}
+ */
+const drafts = new Map();
+addEventListener("beforeunload", (event) => drafts.size && event.preventDefault());
+
+/** @param {{prefix: string, filter: string, rights: import("../keys/rights.js").KeyRights}} properties */
+export function Table({ prefix, filter, rights }) {
+  const [sorting, setSorting] = useState({ order: /** @type {server.Order} */ ("name"), isDescending: false });
+  const { table, isStale, above, below } = useTable({ prefix, filter, ...sorting });
+  const [, redraw] = useState(0);
+  const [error, setError] = useState("");
+  const update = () => redraw((count) => count + 1);
+  const edited = [...drafts.keys()].filter((name) => atob(name).startsWith(atob(prefix)));
+  const discard = () => {
+    for (const name of edited) drafts.delete(name);
+    update();
+  };
+  const save = async () => {
+    try {
+      setError("");
+      if (edited.length && (await review(edited))) discard();
+    } catch (failure) {
+      setError(messageOf(failure));
+    }
+  };
+  /** @param {server.Order} order @param {string} title */
+  const heading = (order, title) => {
+    const isSorted = order === sorting.order;
+    const direction = sorting.isDescending ? "descending" : "ascending";
+    const sort = () => setSorting({ order, isDescending: isSorted ? !sorting.isDescending : order === "changed" });
+    return html`<th scope="col" class="by-${order}" aria-sort=${isSorted ? direction : undefined}>
+      <button class="quiet" onClick=${sort}>${title}</button></th>`;
+  };
+  const nothing = filter
+    ? "No key in this folder matches the filter."
+    : "This folder has no keys. Create or import some, or move the slider to find deleted ones.";
+  return html`
+    ${above}
+    ${table && !table.count && emptyState(filter ? "search" : "folder", nothing)}
+    ${
+      table?.count
+        ? html`<table class="folder" aria-label="Keys in this folder" aria-busy=${isStale}
+            onKeyDown=${(/** @type {KeyboardEvent} */ event) => event.key === "Enter" && isField(event) && save()}>
+            <thead><tr>
+              ${heading("name", "Key")}${heading("value", "Value")}${heading("changed", "Changed")}<td class="end"></td>
+            </tr></thead>
+            <tbody>${table.rows.map(({ name, left }) => {
+              const key = joined(prefix, name);
+              const properties = { cell: left, time: table.times[left?.revision ?? ""], update };
+              return html`<${Row} key=${name} name=${key} link=${nameLink(prefix, name)} ...${properties}
+                mayChange=${rights.mayChange(key)} />`;
+            })}</tbody>
+          </table>`
+        : null
+    }
+    ${below}
+    ${
+      edited.length > 0 &&
+      html`<div class="bar">
+        ${error && html`<p class="error" role="alert">${error}</p>`}
+        <strong role="status">${countLabel(edited.length, "unsaved change")}</strong>
+        <button onClick=${discard}>Discard</button>
+        <button class="primary" onClick=${save}>Review and save</button>
+      </div>`
+    }`;
+}
+
+/** @param {Event} event */
+const isField = (event) => event.target instanceof HTMLInputElement;
+
+/**
+ * @param {{name: string, link: Markup, cell: server.Cell, time?: number, mayChange: boolean, update: () => void}}
+ *   properties
+ */
+function Row({ name, link, cell, time, mayChange, update }) {
+  const label = keyLabel(name);
+  const draft = drafts.get(name);
+  const stored = isWhole(cell) ? textOf(cell) : null;
+  const isEditable = mayChange && stored !== null && !/[\r\n]/.test(stored);
+  const isDeleted = draft?.text === null;
+  const text = draft?.text ?? stored ?? "";
+  /** @param {string | null | undefined} wanted undefined for what is stored */
+  const edit = (wanted) => {
+    if (wanted === undefined || (wanted !== null && wanted === stored)) drafts.delete(name);
+    else drafts.set(name, { text: wanted, revision: draft?.revision ?? cell.revision });
+    update();
+  };
+  const words = SWITCHES.find((each) => each.includes(text));
+  const value =
+    isEditable && !isDeleted
+      ? html`
+        ${
+          words &&
+          html`<input type="checkbox" role="switch" aria-label=${label} checked=${text === words[1]}
+            onChange=${() => edit(words[Number(text === words[0])])} />`
+        }
+        <input type="text" aria-label="Value of ${label}" spellcheck=${false} autocomplete="off" value=${text}
+          placeholder="empty" onInput=${withValue(edit)} />`
+      : html`<a class="whole" href=${addressOf(name)}>${shortValue(cell)}</a>`;
+  return html`<tr class=${isDeleted ? "is-deleted" : draft ? "is-edited" : ""}>
+    <th scope="row">${link}</th>
+    <td><div class="cell">
+      <${Secret} name=${name}>${value}<//>
+      ${draft && html`<span class="badge">${isDeleted ? "to be deleted" : "unsaved"}</span>`}
+    </div></td>
+    <td class="when">
+      <span class="fact" title="Revision ${cell.revision}">
+        ${time ? timeLabel(time) : `revision ${cell.revision}`}
+      </span>
+      ${cell.lease && html` <${TimeLeft} lease=${cell.lease} />`}
+    </td>
+    <td class="end">${
+      mayChange &&
+      html`<button class="quiet only-icon" onClick=${() => edit(draft ? undefined : null)}
+        title=${draft ? "Discard this change" : "Remove"}
+        aria-label="${draft ? "Discard the change of" : "Remove"} ${label}">${icon(draft ? "undo" : "trash")}</button>`
+    }</td>
+  </tr>`;
+}
+
+/** Show how the drafts differ from the keys as they are now, and save them. @param {string[]} names */
+async function review(names) {
+  if (names.length > MAX_EDITS) throw new Error(`One transaction can change at most ${MAX_EDITS} keys. Discard some.`);
+  const answer = await call("kv/txn", { success: names.map((key) => ({ request_range: { key } })) });
+  /** @param {string} value */
+  const cellOf = (value) => ({ start: value, bytes: atob(value).length, revision: "", lease: "" });
+  const edits = names.map((name, at) => {
+    const now = answer.responses?.[at].response_range?.kvs?.[0];
+    const { text = null, revision: seen } = drafts.get(name) ?? {};
+    const [value, revision] = [text === null ? null : fromText(text), now?.mod_revision ?? "0"];
+    const sides = { left: now ? cellOf(now.value ?? "") : null, right: value === null ? null : cellOf(value) };
+    return { name, value, revision, isOutdated: revision !== seen, ...sides };
+  });
+  const outdated = edits.filter((each) => each.isOutdated).map(({ name }) => keyLabel(name));
+  const changes = edits.filter(({ left, right }) => left || right);
+  const count = countLabel(changes.length, "change");
+  return confirm({
+    title: `Save ${count}?`,
+    content: html`
+      ${
+        outdated.length > 0 &&
+        html`<p class="error" role="alert">Since you began, somebody else has changed ${outdated.join(", ")}. The
+          values on the left are the new ones, which you would overwrite.</p>`
+      }
+      <${ChangeList} changes=${changes} />
+      <p class="muted">All are saved together, in one transaction.</p>`,
+    action: "Save",
+    act: async () => {
+      if (changes.length && !(await changeIfUnchanged(changes, `Saved ${count}.`))) {
+        throw new Error("Not saved: somebody else has just changed one of the keys. Cancel, and review them again.");
+      }
+    },
+  });
+}

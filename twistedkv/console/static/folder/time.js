@@ -1,0 +1,78 @@
+// Chooses a moment in the history of the cluster. With etcd, which records no times, there are only revisions.
+import { useEffect, useState } from "preact/hooks";
+import { subscribe } from "../changes/feed.js";
+import { ask } from "../server/api.js";
+import { messageOf } from "../server/request.js";
+import { useAnswer } from "../shared/answers.js";
+import { html, withValue } from "../shared/html.js";
+import { icon } from "../shared/icons.js";
+import { clockLabel, durationLabel } from "../shared/labels.js";
+
+const REFRESH_MS = 1000; // of the slider's ends, while keys change
+const JUMPS = Object.entries({ "5 min ago": 300, "1 hour ago": 3600, "1 day ago": 86_400 });
+
+/** @param {{prefix: string, revision: number, onChange: (revision: number) => void}} properties 0 is now */
+export function Slider({ prefix, revision, onChange }) {
+  const [changes, setChanges] = useState(0);
+  const [line] = useAnswer((signal) => ask("timeline", { prefix }, signal), [prefix, changes]);
+  const [times] = useAnswer(
+    async (signal) => (revision && line?.hasTimes ? ask("times", { revisions: [String(revision)] }, signal) : {}),
+    [revision],
+  );
+  const [error, setError] = useState("");
+  const isPast = revision > 0;
+  useEffect(() => {
+    if (isPast) return undefined; // the scale must not move under the user's hand
+    let waiting = 0;
+    const refresh = () => {
+      waiting = 0;
+      setChanges((count) => count + 1);
+    };
+    const end = subscribe(() => (waiting ||= setTimeout(refresh, REFRESH_MS)));
+    return () => {
+      clearTimeout(waiting);
+      end();
+    };
+  }, [isPast]);
+  const { oldest = 1, newest = 1, hasTimes = false } = line ?? {};
+  /** @param {number} seconds since 1970 */
+  const jump = async (seconds) => {
+    try {
+      setError("");
+      if (seconds) onChange(await ask("revision-at", { time: Math.floor(seconds) }));
+    } catch (failure) {
+      setError(messageOf(failure));
+    }
+  };
+  const time = /** @type {Record<string, number> | undefined} */ (times)?.[revision];
+  const ago = time
+    ? `${clockLabel(time)}, ${durationLabel(Math.max(0, Math.round(Date.now() / 1000 - time)))} ago · `
+    : "";
+  const label = isPast ? `${ago}revision ${revision}${revision <= oldest ? ", the oldest that is left" : ""}` : "Now";
+  /** @param {string} value */
+  const choose = (value) => onChange(Number(value) < newest ? Math.max(Number(value), oldest) : 0);
+  return html`<div class="time ${isPast ? "is-past" : ""}" role="group" aria-label="Go back in time">
+    <label>
+      <span>${icon("clock")} Go back in time</span>
+      <input type="range" min=${oldest} max=${newest} value=${revision || newest} disabled=${oldest >= newest}
+        aria-valuetext=${label} onInput=${withValue(choose)} />
+    </label>
+    <strong>${label}</strong>
+    <div class="jumps">
+      ${
+        hasTimes
+          ? html`
+            ${JUMPS.map(
+              ([text, seconds]) => html`<button onClick=${() => jump(Date.now() / 1000 - seconds)}>${text}</button>`,
+            )}
+            <input type="datetime-local" aria-label="Go to a time"
+              onChange=${withValue((value) => jump(new Date(value).getTime() / 1000))} />`
+          : line &&
+            html`<input type="number" class="short" aria-label="Go to a revision" placeholder="Revision" min=${oldest}
+              max=${newest} onChange=${withValue((value) => value && choose(value))} />`
+      }
+      <button disabled=${!isPast} onClick=${() => onChange(0)}>Now</button>
+    </div>
+    ${error && html`<p class="error" role="alert">${error}</p>`}
+  </div>`;
+}
