@@ -95,7 +95,7 @@ class TreeTests(SharedServerCase):
         self.addCleanup(self.server.resume)
         search.fill("b")
         search.press("Enter")
-        expect(status.get_by_text("Searching in all names")).to_be_visible()
+        expect(status.get_by_text("Searching names and values")).to_be_visible()
         expect(self.page.get_by_role("progressbar")).to_be_visible()
         with self.page.expect_event("requestfailed"):
             search.fill("c")

@@ -1,59 +1,78 @@
-"""Searches the names of all keys."""
+"""Searches the names and values of all keys.
+
+No server can search, so everything is read: in small requests with pauses, and only while the page waits for it.
+"""
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Iterable, Mapping
+from bisect import bisect_left
+from collections.abc import AsyncGenerator, Iterable, Mapping, Sequence
 from contextlib import aclosing
 from typing import Any, Final
 
+from twisted.internet.task import deferLater
+
 from twistedkv.client import methods
 from twistedkv.client.transport.channel import Channel
-from twistedkv.console.actions.levels import PAGE_ENTRIES, key_entries
+from twistedkv.console.actions.levels import PAGE_ENTRIES, SEPARATOR, key_entries
+from twistedkv.console.actions.words import matches, piece_of, words_of
 from twistedkv.console.encoding import base64_of, bytes_of
 from twistedkv.console.permissions import readable_ranges
 from twistedkv.console.sessions import Session
 from twistedkv.pb import rpc_pb2 as pb
-from twistedkv.pb.keys import FROM_KEY
+from twistedkv.pb.keys import FROM_KEY, prefix_end
+from twistedkv.pb.kv_pb2 import KeyValue
 
 _REQUEST_S: Final = 0.025  # other clients may have to wait while the server reads the names
-_MIN_KEYS: Final = 1000  # in a request
+_MIN_KEYS: Final = 1000  # in a request for names
 _MAX_KEYS: Final = 20_000
+_FIRST_VALUES: Final = 4  # in a request for values whose size is unknown
+MAX_VALUES: Final = 256  # any of them may turn out to be large
+PAGE_BYTES: Final = 512 << 10
+
+Page = tuple[Sequence[KeyValue], int]  # some keys, and how many follow in their range
 
 
 async def search_keys(session: Session, parameters: Mapping[str, Any]) -> AsyncGenerator[object, None]:
-    """Yield the keys whose names contain ``part``, in upper or lower case, while the names of all keys are read.
+    """Yield the keys that have each of ``words`` in their name or value, in upper or lower case, while all are read.
 
-    A line has the new ``entries``, the ``last`` key whose name was read, and how many keys are ``left``. After
-    :data:`PAGE_ENTRIES` entries the search stops, and its last line has ``more``.
+    A line has the new ``entries``, the ``last`` key that was read, and how many keys are ``left``. An entry has the
+    ``piece`` of its value that matches. After :data:`PAGE_ENTRIES` entries the search stops, and its last line has
+    ``more``.
 
     Args:
-        parameters: ``part``; ``after`` to continue after a key.
+        parameters: ``words``, or ``part`` to search only the names for one text; ``after`` to continue after a key.
     """
-    part, last = bytes_of(parameters, "part").lower(), bytes_of(parameters, "after", "")
+    words = words_of(bytes_of(parameters, "words")) if "words" in parameters else None
+    part = bytes_of(parameters, "part").lower() if words is None else b""
+    channel, last = session.channel, bytes_of(parameters, "after", "")
     readable = await readable_ranges(session)
     ranges = [(max(start, last + b"\0"), end or start + b"\0") for start, end in readable]
     ranges = [(start, end) for start, end in ranges if end == FROM_KEY or start < end]
-    clock = session.channel.reactor
-    began_s = clock.seconds()
-    counts = [await _count(session.channel, start, end) for start, end in ranges]
-    longest_s = _REQUEST_S + 2 * (clock.seconds() - began_s)
+    began_s = channel.reactor.seconds()
+    counts = [await _count(channel, start, end) for start, end in ranges]
+    longest_s = _REQUEST_S + 2 * (channel.reactor.seconds() - began_s)
     yield _line([], last, sum(counts))
     found = 0
     for at, (start, end) in enumerate(ranges, 1):
-        async with aclosing(_names(session.channel, start, end, longest_s)) as pages:
-            async for page in pages:
-                matching = [each for each in page.kvs if part in each.key.lower()][: PAGE_ENTRIES - found]
+        names = _names(channel, start, end, longest_s)
+        async with aclosing(names), aclosing(names if words is None else _with_values(channel, names)) as pages:
+            async for pairs, left in pages:
+                entries: Iterable[object]
+                if words is None:
+                    matching = [each for each in pairs if part in each.key.lower()][: PAGE_ENTRIES - found]
+                    entries = (await key_entries(channel, matching)).values()
+                else:
+                    matching = [each for each in pairs if matches(words, each.key, each.value)][: PAGE_ENTRIES - found]
+                    entries = [_entry(each, words) for each in matching]
                 found += len(matching)
-                entries = (await key_entries(session.channel, matching)).values()
                 if found == PAGE_ENTRIES:
                     yield _line(entries, matching[-1].key, 0) | {"more": True}
                     return
-                yield _line(entries, page.kvs[-1].key, page.count - len(page.kvs) + sum(counts[at:]))
+                yield _line(entries, pairs[-1].key, left + sum(counts[at:]))
 
 
-async def _names(
-    channel: Channel, start: bytes, end: bytes, longest_s: float
-) -> AsyncGenerator[pb.RangeResponse, None]:
+async def _names(channel: Channel, start: bytes, end: bytes, longest_s: float) -> AsyncGenerator[Page, None]:
     """Read a range in pages, whose size is adjusted so that a request takes about ``longest_s``.
 
     For each request, etcd visits all keys that are left. So large pages save time with etcd, but not with twistedkv.
@@ -68,12 +87,58 @@ async def _names(
         has_more = response.more
         if response.kvs:
             start = response.kvs[-1].key + b"\0"
-            yield response
+            yield response.kvs, response.count - len(response.kvs)
+
+
+async def _with_values(channel: Channel, pages: AsyncGenerator[Page, None]) -> AsyncGenerator[Page, None]:
+    """Read the values of names in requests of about :data:`PAGE_BYTES`, and leave the server alone half of the time.
+
+    A request can only limit the number of keys, so the size of the next values is estimated from the last ones. Its
+    range ends at a known name, or etcd would visit all keys that are left.
+    """
+    clock = channel.reactor
+    limit, folder_end = _FIRST_VALUES, FROM_KEY
+    async for page, left in pages:
+        names = [each.key for each in page]
+        at, start = 0, names[0]
+        while at < len(names):
+            if folder_end != FROM_KEY and names[at] >= folder_end:
+                limit, folder_end = _FIRST_VALUES, FROM_KEY  # another folder may have values of another size
+            stop = len(names) if folder_end == FROM_KEY else bisect_left(names, folder_end)
+            end = names[min(at + limit, stop) - 1] + b"\0"
+            began_s = clock.seconds()
+            request = pb.RangeRequest(key=start, range_end=end, limit=limit, serializable=True)
+            response = await channel.unary(methods.RANGE, request)
+            pairs = response.kvs
+            start = pairs[-1].key + b"\0" if response.more else end  # more: keys were created meanwhile
+            at = bisect_left(names, start)
+            if not pairs:
+                continue
+            if len(pairs) == MAX_VALUES:
+                folder_end = prefix_end(_common_folder(pairs[0].key, pairs[-1].key))
+            largest_bytes = max(len(each.value) for each in pairs)
+            limit = max(min(2 * limit, MAX_VALUES, PAGE_BYTES // (largest_bytes + 1)), 1)
+            busy_s = clock.seconds() - began_s
+            yield pairs, left + len(names) - at
+            if busy_s > 0:
+                await deferLater(clock, busy_s)
+
+
+def _common_folder(first: bytes, last: bytes) -> bytes:
+    """The deepest level that contains both keys; empty if there is none."""
+    end = 0
+    while (following := first.find(SEPARATOR, end) + 1) and last.startswith(first[:following]):
+        end = following
+    return first[:end]
 
 
 async def _count(channel: Channel, start: bytes, end: bytes) -> int:
     request = pb.RangeRequest(key=start, range_end=end, count_only=True)
     return (await channel.unary(methods.RANGE, request)).count
+
+
+def _entry(pair: KeyValue, words: Sequence[str]) -> object:
+    return {"name": base64_of(pair.key), "lease": str(pair.lease or ""), "piece": piece_of(words, pair.value)}
 
 
 def _line(entries: Iterable[object], last: bytes, left: int) -> dict[str, object]:

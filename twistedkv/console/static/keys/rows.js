@@ -4,6 +4,7 @@ import { addressOf, keyLabel } from "../shared/bytes.js";
 import { focusOn, html } from "../shared/html.js";
 import { countLabel, durationLabel, sizeLabel } from "../shared/labels.js";
 import { useSecondsLeft } from "../shared/leases.js";
+import { Match } from "./search.js";
 import { levelOf } from "./tree.js";
 
 /** @import { Entry, EntryRow, KeyTree, MoreRow } from "./tree.js" */
@@ -114,6 +115,7 @@ function Row({ row, isSelected, isFocusable, view, onSelect }) {
         <a class="open" href=${addressOf(btoa(entry.name), view)} aria-label="Open ${shown}" onClick=${stop}>⋯</a>
       `
     }
+    <${Match} entry=${entry} />
   </div>`;
 }
 

@@ -1,6 +1,7 @@
 // The part of the key space that the user has opened. Names are byte strings here: one character for each byte.
 import { ask, follow } from "../server/api.js";
 import { messageOf } from "../server/request.js";
+import { toText } from "../shared/bytes.js";
 
 const MARK_MS = 2500; // how long a change is marked
 const DETAILS_MS = 200; // the shortest time between two updates of sizes and marks, because each draws the tree again
@@ -13,6 +14,7 @@ const RELOAD_MS = 5000; // after changes that were not reported one by one
  * @property {string} name the whole key, or the prefix of a level
  * @property {boolean} [isLevel]
  * @property {string} [lease] ID of the key's lease
+ * @property {string[]} [piece] of the value, in which a search has found every second text
  * @property {server.Size} [size] of the keys below a level, once it is known
  * @property {string} [changed] the revision of the last change that was seen, which is marked for a moment
  * @property {boolean} [isDeleted] shown for a moment, and then removed
@@ -44,7 +46,8 @@ function entryOf(key, prefix) {
  * @property {string} error
  * @property {string} [revision] at which it was read
  * @property {boolean} [isRestricted] whether it has the prefixes and keys that the user may read, not all levels
- * @property {{read: number, of: number}} [progress] of a search that is running: the keys whose names were read
+ * @property {{read: number, of: number}} [progress] of a search that has not reached its end: the keys that were read
+ * @property {boolean} [isStopped] whether that search was cancelled or has failed
  * @property {number} [count] of all keys, if this is a search
  */
 
@@ -59,8 +62,17 @@ function entryOf(key, prefix) {
 /** @param {server.Entry} entry @returns {Entry} */
 const withBytes = (entry) => ({ ...entry, name: atob(entry.name) });
 
-/** Like `bytes.lower()` in Python, this changes only ASCII letters. @param {string} bytes */
-const lowerCase = (bytes) => bytes.replace(/[A-Z]+/g, (letters) => letters.toLowerCase());
+/** @param {string} bytes */
+const lowerCase = (bytes) => (toText(btoa(bytes)) ?? bytes).toLowerCase();
+
+/** Whether a name contains each of the words. @param {string} name @param {string} words */
+function hasWords(name, words) {
+  if (!words) return true;
+  const text = lowerCase(name);
+  return lowerCase(words)
+    .split(/\s+/)
+    .every((word) => text.includes(word));
+}
 
 export class KeyTree {
   /** @param {() => void} onChange called after each change of what is shown */
@@ -72,7 +84,7 @@ export class KeyTree {
     this.open = new Set();
     this.root = "";
     this.isFlat = false;
-    this.part = "";
+    this.words = "";
     this.searching = new AbortController();
     /** @type {server.Change[]} */
     this.recent = [];
@@ -89,16 +101,15 @@ export class KeyTree {
   }
 
   /**
-   * Show the keys that start with `prefix`: as levels, or `isFlat` as one list; or only those that contain `part`.
+   * Show the keys that start with `prefix`: as levels, or `isFlat` as one list; or those that contain `words`.
    * @param {string} prefix
    * @param {boolean} isFlat
    */
-  async show(prefix, isFlat, part = "") {
-    const lowerPart = lowerCase(part);
-    if (isFlat !== this.isFlat || lowerPart !== this.part) this.levels = new Map();
+  async show(prefix, isFlat, words = "") {
+    if (isFlat !== this.isFlat || words !== this.words) this.levels = new Map();
     this.root = prefix;
     this.isFlat = isFlat;
-    this.part = lowerPart;
+    this.words = words;
     this.searching.abort();
     this.forgetHidden();
     await this.load(prefix);
@@ -141,7 +152,7 @@ export class KeyTree {
 
   /** Load a level again from its beginning, or the next page of it. @param {string} prefix */
   async load(prefix, isNextPage = false) {
-    if (this.part) return this.search(isNextPage);
+    if (this.words) return this.search(isNextPage);
     const { levels } = this; // of this view: the user may choose another one meanwhile
     const before = levels.get(prefix);
     const continued = isNextPage ? before : undefined;
@@ -177,7 +188,7 @@ export class KeyTree {
   }
 
   /**
-   * Show the keys that contain `part` as they are found, from the start or after the last page.
+   * Show the keys that contain `words` as they are found, from the start or after the last key that was read.
    * @param {boolean} isNextPage
    */
   async search(isNextPage) {
@@ -187,10 +198,11 @@ export class KeyTree {
     /** @type {Level} */
     const level = (isNextPage && this.levels.get(this.root)) || { entries: [], hasMore: false, last: "", error: "" };
     this.levels.set(this.root, level);
-    level.hasMore = false;
+    Object.assign(level, { hasMore: false, isStopped: false, error: "" });
     level.progress ??= { read: 0, of: 0 };
+    this.onChange();
     try {
-      for await (const line of follow("search", { part: btoa(this.part), after: btoa(level.last ?? "") }, signal)) {
+      for await (const line of follow("search", { words: btoa(this.words), after: btoa(level.last ?? "") }, signal)) {
         level.count ??= line.left;
         level.progress = { read: level.count - line.left, of: level.count };
         level.entries.push(...line.entries.map(withBytes));
@@ -198,12 +210,21 @@ export class KeyTree {
         level.hasMore = Boolean(line.more);
         this.onChange();
       }
+      level.progress = undefined;
+      if (!level.hasMore) level.last = undefined;
     } catch (error) {
       if (signal.aborted) return;
       level.error = messageOf(error);
+      level.isStopped = true;
     }
-    level.progress = undefined;
-    if (!level.hasMore && !level.error) level.last = undefined;
+    this.onChange();
+  }
+
+  /** Stop the search, and keep what it has found. The server stops reading when the request ends. */
+  cancelSearch() {
+    this.searching.abort();
+    const level = this.levels.get(this.root);
+    if (level) level.isStopped = true;
     this.onChange();
   }
 
@@ -228,8 +249,7 @@ export class KeyTree {
     for (const prefix of this.levels.keys()) for (const change of batch.changes) this.applyTo(prefix, change);
     /** @param {Level} level */
     const wasMissed = (level) => batch.isFirst && level.revision !== batch.revision;
-    const mayRepeat = batch.skipped && !this.part; // a search takes too long to repeat it all the time
-    if (mayRepeat || [...this.levels.values()].some(wasMissed)) this.reloadSoon();
+    if (batch.skipped || [...this.levels.values()].some(wasMissed)) this.reloadSoon();
     this.onChange();
   }
 
@@ -241,7 +261,7 @@ export class KeyTree {
   applyTo(prefix, change) {
     const key = atob(change.name);
     const level = this.levels.get(prefix);
-    if (!level || !key.startsWith(prefix) || !lowerCase(key).includes(this.part)) return;
+    if (!level || !key.startsWith(prefix)) return;
     const part = level.entries.find((each) => level.isRestricted && each.isLevel && key.startsWith(each.name));
     const name = part?.name ?? (this.isFlat || level.isRestricted ? key : entryOf(key, prefix));
     let at = level.entries.findIndex((each) => each.name >= name);
@@ -249,6 +269,7 @@ export class KeyTree {
     let entry = level.entries[at];
     if (entry?.name !== name) {
       if (change.isDeleted || (level.last !== undefined && name > level.last)) return;
+      if (!hasWords(key, this.words)) return; // a change has only the beginning of its value
       if (level.isRestricted) {
         this.reloadSoon(); // only the server knows to which prefix the key belongs
         return;
@@ -262,6 +283,7 @@ export class KeyTree {
     const { size } = entry;
     if (!entry.isLevel) {
       entry.lease = change.lease;
+      entry.piece = undefined; // of the old value
       entry.isDeleted = change.isDeleted;
     } else if (size) {
       if (change.isNew) size.bytes += key.length + change.bytes;
@@ -284,6 +306,7 @@ export class KeyTree {
   reloadSoon() {
     this.reloading ||= setTimeout(async () => {
       this.reloading = 0;
+      if (this.words) return; // a search reads all keys, so only the user starts one
       const { levels } = this;
       this.forgetHidden();
       for (const [prefix, { entries }] of [...levels]) {

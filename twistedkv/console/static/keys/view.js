@@ -4,7 +4,7 @@ import { subscribe, useFeedProblem } from "../changes/feed.js";
 import { Overview } from "../overview/view.js";
 import { fromAddress, keyLabel, typedKey } from "../shared/bytes.js";
 import { focusOn, html, withValue } from "../shared/html.js";
-import { countLabel, numberLabel } from "../shared/labels.js";
+import { emptyState, icon } from "../shared/icons.js";
 import { useShortcut } from "../shared/shortcuts.js";
 import { loadStyles } from "../shared/styles.js";
 import { KEY_SHORTCUTS, KeyDetail } from "./detail.js";
@@ -12,6 +12,7 @@ import { LevelDetail } from "./level.js";
 import { createKey } from "./operations.js";
 import { useKeyRights } from "./rights.js";
 import { Rows } from "./rows.js";
+import { SearchState } from "./search.js";
 import { KeyTree, levelOf } from "./tree.js";
 
 loadStyles("keys/style.css");
@@ -36,13 +37,28 @@ function useTree() {
   return tree;
 }
 
+/**
+ * What a cluster without keys shows.
+ * @param {boolean | undefined} isRestricted
+ * @param {false | (() => void)} create false if the user may not
+ */
+function noKeys(isRestricted, create) {
+  const title = isRestricted ? "There are no keys that you may read." : "This cluster has no keys yet.";
+  return emptyState(
+    "key",
+    html`<p><strong>${title}</strong><br />Keys appear here as soon as a program writes them.</p>
+      ${create && html`<p><button class="primary" onClick=${create}>${icon("plus")}Create the first key</button></p>`}
+      <p>In a terminal: <code class="command">tkv put /config/theme dark</code></p>`,
+  );
+}
+
 /** @param {{path: string}} properties */
 export function View({ path }) {
   const selected = fromAddress(path);
   const tree = useTree();
   const [prefix, setPrefix] = useState("");
   const [isFlat, setFlat] = useState(false);
-  const [isAnywhere, setAnywhere] = useState(false); // the text may be in the middle of names
+  const [isAnywhere, setAnywhere] = useState(false); // the text has words that may be anywhere in names and values
   const search = useRef(/** @type {HTMLInputElement | null} */ (null));
   const problem = useFeedProblem();
   const rights = useKeyRights();
@@ -63,7 +79,10 @@ export function View({ path }) {
   });
   /** @param {KeyboardEvent} event */
   const press = (event) => {
-    if (event.key === "Enter" && prefix) setAnywhere(true);
+    if (event.key === "Enter" && prefix) {
+      if (tree.words === atob(typedKey(prefix))) tree.search(false);
+      setAnywhere(true);
+    }
     if (event.key !== "ArrowDown") return;
     event.preventDefault();
     focusOn(document.querySelector("[role=treeitem][tabindex='0']"));
@@ -76,19 +95,14 @@ export function View({ path }) {
   useShortcut("Ctrl+Enter", "Save the value");
 
   const top = tree.levels.get(tree.root);
-  const progress = top?.progress;
-  const isEmpty = top && !progress && !top.entries.length && !top.error;
-  const found = isEmpty
-    ? ["No key starts with this text.", "No key contains this text."]
-    : ["Keys that start with this text", "Keys that contain this text"];
-  const scope = progress ? "Searching in all names…" : found[Number(isAnywhere)];
+  const isEmpty = top && !top.entries.length && !top.error;
   return html`<div class="split ${selected ? "has-detail" : ""}">
     <section class="browser" aria-label="Browse">
       <div class="toolbar">
         <input
           ref=${search}
           type="search"
-          placeholder="Search keys"
+          placeholder="Name or value"
           aria-label="Search keys"
           spellcheck=${false}
           value=${prefix}
@@ -104,23 +118,8 @@ export function View({ path }) {
         ${mayCreate && html`<button onClick=${create}>New key</button>`}
       </div>
       ${problem && html`<p class="error" role="alert">Changes are not shown at the moment: ${problem}</p>`}
-      ${
-        prefix &&
-        html`<p class="scope">
-          <span role="status">${scope}</span>
-          <button onClick=${() => setAnywhere(!isAnywhere)}>
-            ${isAnywhere ? "Search beginnings of names" : "Search inside names"}
-          </button>
-        </p>`
-      }
-      ${
-        progress &&
-        html`<p class="scope">
-          <progress aria-label="Names that were read" value=${progress.read} max=${progress.of || 1}></progress>
-          ${numberLabel(progress.read)} of ${countLabel(progress.of, "key")} read
-        </p>`
-      }
-      ${isEmpty && !prefix && html`<p class="empty">This cluster has no keys yet.</p>`}
+      ${prefix && html`<${SearchState} tree=${tree} isAnywhere=${isAnywhere} setAnywhere=${setAnywhere} />`}
+      ${isEmpty && !prefix && !tree.root && !tree.words && noKeys(top.isRestricted, mayCreate && create)}
       <${Rows} tree=${tree} selected=${atob(selected)} />
     </section>
     <section class="detail" aria-label="Selection">

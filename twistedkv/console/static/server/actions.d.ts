@@ -8,6 +8,7 @@ declare namespace server {
       { name: string; peerURLs: string[]; isLearner: boolean; isReplica: boolean },
       Record<string, string>,
     ];
+    authors: [{ key: string; revisions: string[] }, Record<string, string>];
     "check-cluster": [Empty, Finding[]];
     "compare-members": [Empty, Finding[]];
     "has-v2-keys": [Empty, boolean];
@@ -37,7 +38,7 @@ declare namespace server {
     defragment: [{ ids: string[] }, { id: string; size: number; newSize?: number }];
     "delete-level": [{ prefix: string }, Progress];
     history: [{ key: string }, Revision[] | { compacted: string }];
-    search: [{ part: string; after: string }, { entries: Entry[]; last: string; left: number; more?: boolean }];
+    search: [{ words: string; after: string }, { entries: Entry[]; last: string; left: number; more?: boolean }];
     sizes: [{ prefixes: string[] }, Size & { name: string }];
     snapshot: [Empty, { url: string } | { sent: number; of: number }];
   }
@@ -46,7 +47,7 @@ declare namespace server {
   type Session = { user: string; hasPassword: boolean; isReadOnly: boolean; servers: string[]; version: string };
 
   // Keys
-  type Entry = { name: string; isLevel?: boolean; lease?: string };
+  type Entry = { name: string; isLevel?: boolean; lease?: string; piece?: string[] };
   type Level = { entries: Entry[]; more: boolean; revision?: string; isRestricted?: boolean };
   type Size = { count: number; bytes: number; isExact: boolean };
   type Progress = { done: number; of: number };

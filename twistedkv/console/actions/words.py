@@ -1,0 +1,57 @@
+"""Finds words in names and values, in upper or lower case of any alphabet."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from typing import Final
+
+_BEFORE: Final = 24  # characters of a piece before its first word
+_AFTER: Final = 80
+_BLOCK: Final = 1024  # characters that are skipped at once
+_UNPRINTABLE: Final = re.compile("[\0-\x08\x0e-\x1f\x7f\ud800-\udfff]")
+
+
+def words_of(text: bytes) -> list[str]:
+    """The words that somebody has typed, in the form that :func:`matches` needs."""
+    return list(dict.fromkeys(_decoded(text).casefold().split()))
+
+
+def matches(words: Sequence[str], *texts: bytes) -> bool:
+    """Whether each word occurs in one of the texts, which need not be UTF-8."""
+    folded = _decoded(b"\n".join(texts)).casefold()
+    return all(word in folded for word in words)
+
+
+def piece_of(words: Sequence[str], value: bytes) -> list[str]:
+    """The part of a value around the first of the words, as one line; empty if the value has none of them.
+
+    It is split into texts, of which every second one is a word that was found.
+    """
+    text = _decoded(value)
+    folded = text.casefold()
+    found = [(at, at + len(word)) for word in words if (at := folded.find(word)) >= 0]
+    if not found:
+        return []
+    first, last = (_unfolded(text, each) for each in min(found))
+    start, end = max(first - _BEFORE, 0), last + _AFTER
+    shown = text[start:end]
+    pattern = "|".join(map(re.escape, sorted(words, key=len, reverse=True)))
+    edges = [_unfolded(shown, at) for each in re.finditer(pattern, shown.casefold()) for at in each.span()]
+    parts = [shown[left:right] for left, right in zip([0, *edges], [*edges, len(shown)], strict=True)]
+    parts[0] = "…" * (start > 0) + parts[0]
+    parts[-1] += "…" * (end < len(text))
+    return [re.sub(r"\s+", " ", _UNPRINTABLE.sub("·", each)) for each in parts]
+
+
+def _decoded(data: bytes) -> str:
+    return data.decode("utf-8", "surrogateescape")
+
+
+def _unfolded(text: str, folded_at: int) -> int:
+    """The position in a text for one in its folded form, which may be longer: "ß" becomes "ss"."""
+    at = 0
+    for step in (_BLOCK, 1):
+        while 0 < (length := len(text[at : at + step].casefold())) <= folded_at:
+            at, folded_at = min(at + step, len(text)), folded_at - length
+    return at
