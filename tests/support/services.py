@@ -17,6 +17,7 @@ from tests.support.station import Station
 from twistedkv.api.access import AccessControl
 from twistedkv.api.interceptor import Interceptor
 from twistedkv.api.services.builder import OnDenied, all_methods, key_methods, response_headers
+from twistedkv.api.services.history import FindAuthors
 from twistedkv.api.services.rangestream import RangeStreamService
 from twistedkv.api.v2.site import OnAnswered, V2Site, v2_site
 from twistedkv.api.v2.stats import V2Stats
@@ -90,11 +91,17 @@ class ServingMember:
 
     Args:
         members: of the cluster. The first one is the real member; :class:`PlayedPeers` answers for the others.
+        find_authors: searches the audit log.
         options: named like the flags, with ``_`` instead of ``-``.
     """
 
     def __init__(
-        self, *members: MemberInfo, clock: Clock | None = None, on_denied: OnDenied | None = None, **options: str
+        self,
+        *members: MemberInfo,
+        clock: Clock | None = None,
+        on_denied: OnDenied | None = None,
+        find_authors: FindAuthors | None = None,
+        **options: str,
     ) -> None:
         members = members or (started(ME),)
         self.member_id = members[0].id
@@ -109,7 +116,7 @@ class ServingMember:
         self.applier, self.backend, self.hub = member.state.applier, self.station.backend, member.requests.hub
         self.store, self.lessor, self.header = self.applier.store, self.applier.lessor, member.cluster.header
         self.node = member.wal.node
-        self._build_services(on_denied)
+        self._build_services(on_denied, find_authors)
         member.start()
         self.turn()
         self.lead()
@@ -120,7 +127,7 @@ class ServingMember:
                 self.turn()
         self._v2_from = self.node.log.last_index + 1
 
-    def _build_services(self, on_denied: OnDenied | None) -> None:
+    def _build_services(self, on_denied: OnDenied | None, find_authors: FindAuthors | None) -> None:
         member, clock = self.member, self.member.reactor
         self.threads = Threads()
         self.passwords = Passwords(self.threads, QUICK)
@@ -144,6 +151,7 @@ class ServingMember:
             reconfiguration=self.reconfiguration,
             tokens=self.tokens,
             certificates=CertificateService(member, self.keeper, self.reconfiguration).methods(),
+            find_authors=find_authors,
         )
         self._interceptor = Interceptor(table, member, self.access, clock.callLater, 1.0, _raise)
         self._interceptor.start()

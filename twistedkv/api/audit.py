@@ -28,8 +28,11 @@ _READING: Final = frozenset(
         *(api.RANGE, api.RANGE_STREAM, api.WATCH, api.LEASE_KEEP_ALIVE, api.LEASE_TIME_TO_LIVE, api.LEASE_LEASES),
         *(api.MEMBER_LIST, api.STATUS, api.HASH, api.HASH_KV, api.LEADER, api.OBSERVE),
         *(api.AUTH_STATUS, api.USER_GET, api.USER_LIST, api.ROLE_GET, api.ROLE_LIST, api.LIST_CERTIFICATES),
+        *(api.TIMES, api.AUTHORS),
     )
 )
+# Methods that are answered when their log entry has been applied, and before the next one is.
+_WRITING: Final = frozenset(method.path for method in (api.PUT, api.DELETE_RANGE, api.TXN, api.LEASE_REVOKE))
 _V2_READING: Final = ("GET", "HEAD", "OPTIONS")
 _V2_REFUSALS: Final = (401, 403)
 _REFUSALS: Final = (Code.PERMISSION_DENIED, Code.UNAUTHENTICATED)
@@ -62,8 +65,11 @@ class Audit:
         self._count(call, code)
         if not self._matters(call, code):
             return
-        # The answer is sent as soon as the change is made, so this is the revision of the change.
-        self._record(call.caller.user, call.peer, _name(call), Code(code).name, self._revision, _subject(call))
+        # A call that has changed nothing, such as a transaction whose comparison failed, has another call's revision.
+        is_applied = code == Code.OK and call.method.path in _WRITING and not call.readonly_txn
+        changed = {"changed": True} if is_applied and self._revision > self._applier.revision_before else {}
+        subject = changed | _subject(call)
+        self._record(call.caller.user, call.peer, _name(call), Code(code).name, self._revision, subject)
 
     def denied(self, call: Call, key: bytes, range_end: bytes) -> None:
         """A watch was refused or has ended, because the user has no permission. Its stream stays open."""

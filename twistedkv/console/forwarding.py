@@ -24,6 +24,7 @@ READS: Final = (
     methods.ROLE_GET,
     methods.ROLE_LIST,
     methods.TIMES,
+    methods.AUTHORS,
 )
 
 # By the path of a request: all methods of etcd without streams. Authenticate is missing, because it would allow any

@@ -28,3 +28,26 @@ class TimesResponse(_message.Message):
     oldest_revision: int
     oldest_second: int
     def __init__(self, header: _Optional[_Union[_rpc_pb2.ResponseHeader, _Mapping]] = ..., seconds: _Optional[_Iterable[int]] = ..., revisions: _Optional[_Iterable[int]] = ..., oldest_revision: _Optional[int] = ..., oldest_second: _Optional[int] = ...) -> None: ...
+
+class AuthorsRequest(_message.Message):
+    __slots__ = ("key", "revisions")
+    KEY_FIELD_NUMBER: _ClassVar[int]
+    REVISIONS_FIELD_NUMBER: _ClassVar[int]
+    key: bytes
+    revisions: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, key: _Optional[bytes] = ..., revisions: _Optional[_Iterable[int]] = ...) -> None: ...
+
+class AuthorsResponse(_message.Message):
+    __slots__ = ("header", "authors")
+    class AuthorsEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: int
+        value: str
+        def __init__(self, key: _Optional[int] = ..., value: _Optional[str] = ...) -> None: ...
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    AUTHORS_FIELD_NUMBER: _ClassVar[int]
+    header: _rpc_pb2.ResponseHeader
+    authors: _containers.ScalarMap[int, str]
+    def __init__(self, header: _Optional[_Union[_rpc_pb2.ResponseHeader, _Mapping]] = ..., authors: _Optional[_Mapping[int, str]] = ...) -> None: ...

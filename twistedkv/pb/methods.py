@@ -197,7 +197,9 @@ LEADER = _once("Election/Leader", election.LeaderRequest, election.LeaderRespons
 OBSERVE = _once("Election/Observe", election.LeaderRequest, election.LeaderResponse, KEYS, "election/observe")
 RESIGN = _once("Election/Resign", election.ResignRequest, election.ResignResponse, KEYS, "election/resign")
 
-TIMES = _retried("History/Times", history.TimesRequest, history.TimesResponse, IDENTITY, "history/times")  # only ours
+# Only ours.
+TIMES = _retried("History/Times", history.TimesRequest, history.TimesResponse, IDENTITY, "history/times")
+AUTHORS = _retried("History/Authors", history.AuthorsRequest, history.AuthorsResponse, KEYS, "history/authors")
 
 # Only ours. The service also checks the caller's certificate.
 INVITE = _once("Certificates/Invite", pki.InviteRequest, pki.InviteResponse, ADMIN)

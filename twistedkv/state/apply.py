@@ -173,6 +173,7 @@ class Applier:
         self.executor = Executor(store, lessor)
         self.applied_index = 0  # of the last applied entry
         self.applied_term = 0  # of the same entry
+        self.revision_before = store.revision  # of the store, when the last request began to be applied
         self.is_applying = False  # between the steps of the next entry, when leases may lack keys
 
     @classmethod
@@ -206,6 +207,7 @@ class Applier:
             KVError: the request was refused; nothing has changed.
             MustStopError: a later release of twistedkv has written the entry.
         """
+        self.revision_before = self.store.revision
         executor = self.executor
         if type(request) is pb.PutRequest:
             return executor.put(request)

@@ -12,7 +12,7 @@ from twistedkv.api.services.coordination.election import election_methods
 from twistedkv.api.services.coordination.innercalls import KeyServices
 from twistedkv.api.services.coordination.lock import lock_methods
 from twistedkv.api.services.health import health_methods
-from twistedkv.api.services.history import HistoryService
+from twistedkv.api.services.history import AuthorsService, FindAuthors, HistoryService
 from twistedkv.api.services.kv import KVService
 from twistedkv.api.services.lease import LeaseService
 from twistedkv.api.services.maintenance import MaintenanceService
@@ -85,6 +85,7 @@ def all_methods(
     reconfiguration: Reconfiguration,
     tokens: Tokens,
     certificates: Iterable[ServerMethod],
+    find_authors: FindAuthors | None = None,
 ) -> MethodTable:
     """All methods that a member serves. Those for ``certificates`` work on its files, so the caller creates them."""
     applier, database, requests = member.state.applier, member.state.database, member.requests
@@ -110,6 +111,14 @@ def all_methods(
         part_bytes=member.config.max_request_bytes,
     )
     history = HistoryService(store=applier.store, database=database, headers=headers)
+    authors = AuthorsService(
+        store=applier.store,
+        auth=applier.auth,
+        database=database,
+        headers=headers,
+        slicer=member.host.slicer,
+        find=find_authors,
+    )
     methods = [
         *key_methods(member, access.identify, max_txn_ops, on_denied),
         *range_stream.methods(),
@@ -117,6 +126,7 @@ def all_methods(
         *_maintenance(member, headers).methods(),
         *auth.methods(),
         *history.methods(),
+        *authors.methods(),
         *certificates,
         *health_methods(),
     ]

@@ -1,30 +1,43 @@
-"""The History service, which only twistedkv has: when revisions were reached, and the revision at a moment.
+"""The History service, which only twistedkv has: when revisions were reached and by whom, and the revision at a moment.
 
-Each member answers from its own database, and members need not agree on the times.
+Each member answers from its own database and audit log, and members need not agree on the times.
 """
 
 from __future__ import annotations
 
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
-from twistedkv.api.services.replies import ResponseHeaders, replying, with_database
-from twistedkv.errors import Code, RPCError
-from twistedkv.pb.history_pb2 import TimesRequest, TimesResponse
-from twistedkv.pb.methods import TIMES
+from twisted.internet.defer import Deferred
+
+from twistedkv.api.services.replies import ResponseHeaders, reading, replying, with_database
+from twistedkv.errors import Code, CompactedError, RPCError
+from twistedkv.pb.history_pb2 import AuthorsRequest, AuthorsResponse, TimesRequest, TimesResponse
+from twistedkv.pb.methods import AUTHORS, TIMES
+from twistedkv.pb.rpc_pb2 import RangeRequest
 from twistedkv.protocols.rpc import Call, ServerMethod
 from twistedkv.server.persistence.database import MemberDatabase
+from twistedkv.slices import Steps
+from twistedkv.state.auth.store import AuthStore
 from twistedkv.storage.backend import Backend, TimedBackend
+from twistedkv.storage.mvcc.fetching import RowsGoneError
 from twistedkv.storage.mvcc.store import Store
+from twistedkv.turns import Slicer
 
 MAX_NUMBERS: Final = 5_000  # revisions and seconds in one request
 _PER_CALL: Final = 250  # revisions, and as many seconds; the database needs about 10 ms for them
+MAX_AUTHORS: Final = 1000  # revisions in one request
+_AUTHORS_PER_CALL: Final = 50
+
+FindAuthors = Callable[[Mapping[int, int]], Deferred[dict[int, str]]]
+"""Searches the audit log for revisions, given the second of each; see :mod:`twistedkv.api.auditsearch`."""
 
 
 @dataclass(kw_only=True, eq=False)
 class HistoryService:
-    """All methods of the service."""
+    """The method Times."""
 
     store: Store
     database: MemberDatabase
@@ -51,6 +64,57 @@ class HistoryService:
             run = self.database.run if first else self.database.run_after_flush
             response.MergeFrom(await with_database(self.database, partial(run, find_times, part, oldest, newest)))
         return header + response.SerializeToString()
+
+
+@dataclass(kw_only=True, eq=False)
+class AuthorsService:
+    """The method Authors.
+
+    Args:
+        find: None if this member has no audit log.
+    """
+
+    store: Store
+    auth: AuthStore
+    database: MemberDatabase
+    headers: ResponseHeaders
+    slicer: Slicer
+    find: FindAuthors | None
+
+    def methods(self) -> list[ServerMethod]:
+        """The methods of this service, for the method table."""
+        return [ServerMethod(AUTHORS, replying(self._authors))]
+
+    async def _authors(self, call: Call) -> bytes:
+        request = AuthorsRequest.FromString(call.message)
+        self.auth.check_read(call.caller, request.key)
+        if len(request.revisions) > MAX_AUTHORS:
+            raise RPCError(Code.INVALID_ARGUMENT, f"twistedkv: ask for at most {MAX_AUTHORS} revisions at a time")
+        header, response = self.headers.now(), AuthorsResponse()
+        if self.find is None:
+            return header
+        database, oldest, newest = self.database, max(self.store.compacted, 1), self.store.revision
+        for first in range(0, len(request.revisions), _AUTHORS_PER_CALL):
+            some = TimesRequest(revisions=request.revisions[first : first + _AUTHORS_PER_CALL])
+            run = database.run if first else database.run_after_flush
+            times = await with_database(database, partial(run, find_times, some, oldest, newest))
+            seconds = {each: second for each, second in zip(some.revisions, times.seconds, strict=True) if second}
+            for revision, author in (await self.find(seconds)).items():
+                # Otherwise the permission for one key would disclose the authors of all others.
+                if await self.slicer.run(reading(database, self._has_changed(request.key, revision))):
+                    response.authors[revision] = author
+        return header + response.SerializeToString()
+
+    def _has_changed(self, key: bytes, revision: int) -> Steps[bool]:
+        """Whether a revision is known to have put or deleted a key."""
+        try:
+            then = yield from self.store.range(RangeRequest(key=key, revision=revision, min_mod_revision=revision))
+            if then.total:
+                return any(then.chunks)
+            before = yield from self.store.range(RangeRequest(key=key, revision=revision - 1, count_only=True))
+        except (CompactedError, RowsGoneError):
+            return False
+        return before.total > 0
 
 
 def find_times(backend: Backend, request: TimesRequest, oldest: int, newest: int) -> TimesResponse:

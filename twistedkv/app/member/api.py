@@ -17,6 +17,7 @@ from twistedkv.api.http.health import MemberHealth
 from twistedkv.api.http.site import AccessRules, HTTPSite
 from twistedkv.api.interceptor import Interceptor
 from twistedkv.api.services.builder import all_methods
+from twistedkv.api.services.history import FindAuthors
 from twistedkv.api.v2.site import v2_site
 from twistedkv.api.v2.stats import V2Stats
 from twistedkv.app.member.ports import ClientPorts, log_failure
@@ -41,7 +42,7 @@ class ClientPortsService(Service):
 
     Args:
         ports: are open already if this process has waited as a standby.
-        audit: None without ``--audit-log``.
+        audit, find_authors: None without ``--audit-log``.
     """
 
     def __init__(
@@ -54,6 +55,7 @@ class ClientPortsService(Service):
         statistics: V2Stats,
         tokens: Tokens,
         audit: Audit | None,
+        find_authors: FindAuthors | None,
         keeper: Keeper,
     ) -> None:
         config = member.config
@@ -81,6 +83,7 @@ class ClientPortsService(Service):
             reconfiguration=reconfiguration,
             tokens=tokens,
             certificates=CertificateService(member, keeper, reconfiguration).methods(),
+            find_authors=find_authors,
         )
         election_s = config.election_timeout_ms / 1000
         self._interceptor = Interceptor(self._table, member, self._access, reactor.callLater, election_s, log_failure)

@@ -22,7 +22,7 @@ from twistedkv.api.audit import Audit
 from twistedkv.api.v2.stats import V2Stats
 from twistedkv.app.data.lastindex import LastIndex
 from twistedkv.app.data.opening import StorageService
-from twistedkv.app.data.urls import record_storage
+from twistedkv.app.data.urls import record_storage, recorded_since_s
 from twistedkv.app.member.api import ClientPortsService
 from twistedkv.app.member.auditfile import AuditLogService
 from twistedkv.app.member.certificates import share_authority
@@ -171,10 +171,11 @@ async def start_member(
     v2_metrics = V2Metrics(applier.v2.counters, applier.v2.hub)
     for collector in (dates, keeper, peer_metrics, MemberMetrics(member, reconfiguration), v2_metrics):
         metrics.include(collector)
-    audit = None
+    audit = find_authors = None
     if config.audit_log:
-        tree.add("audit-log", audit_log := AuditLogService(config.audit_log))
+        tree.add("audit-log", audit_log := AuditLogService(config.audit_log, StorageWorker(reactor)))
         audit = Audit(metrics, applier, audit_log.write, wall_time)
+        find_authors = partial(audit_log.find_authors, created_s=recorded_since_s(config.data_dir) or wall_time())
     backup = AutoBackup(member, StorageWorker(reactor)) if config.backup_dir else None
     if backup is not None:  # before the ports, so that it stops after the last write
         tree.add("shipping", shipper := Shipper(member, StorageWorker(reactor), backup.check_changes))
@@ -187,6 +188,7 @@ async def start_member(
         statistics=statistics,
         tokens=tokens,
         audit=audit,
+        find_authors=find_authors,
         keeper=keeper,
     )
     tree.add("client-ports", clients)

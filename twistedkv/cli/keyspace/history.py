@@ -5,11 +5,13 @@ from __future__ import annotations
 import os
 import shutil
 import sys
+from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from typing import IO, Any, Final
 
 import click
 
+from twistedkv.admin.authors import MAX_REVISIONS, known_authors
 from twistedkv.cli.command import Command, settings
 from twistedkv.cli.completion import complete_key
 from twistedkv.cli.keyspace.diff import VALUE_WIDTH, shortened, value_changes
@@ -21,10 +23,10 @@ from twistedkv.client.kv.history import KeyHistory, KeyRevision
 from twistedkv.client.kv.times import known_times
 from twistedkv.client.transport.channel import Channel
 
-_TITLES: Final = ("REVISION", "TIME", "CHANGE", "VERSION", "VALUE")
-_TIME: Final = 1  # index in the titles
+_TITLES: Final = ("REVISION", "TIME", "CHANGE", "VERSION", "AUTHOR", "VALUE")
+_OPTIONAL: Final = (1, 4)  # indexes in the titles
 _NUMBERS: Final = (0, 3)
-_BESIDE_VALUE: Final = 50  # characters of the other columns
+_BESIDE_VALUE: Final = 60  # characters of the other columns
 _MIN_VALUE_WIDTH: Final = 20
 _NO_HISTORY: Final = (
     "The key does not exist and has no history. `diff PREFIX --from TIME` shows which keys with a prefix have changed."
@@ -38,8 +40,9 @@ _NO_HISTORY: Final = (
 def history(key: str, with_changes: bool, full: bool) -> None:
     """Show the revisions of a key, newest first.
 
-    Shows the time of each revision, if the server has recorded it, and the beginning of the value. Compacted revisions
-    are not available. With "-w json", values are complete, and the oldest revision comes first.
+    Shows the time of each revision, if the server has recorded it, its author, if a member's audit log knows it, and
+    the beginning of the value. Compacted revisions are not available. With "-w json", values are complete, and the
+    oldest revision comes first.
 
     \b
     Examples:
@@ -49,31 +52,36 @@ def history(key: str, with_changes: bool, full: bool) -> None:
     name = os.fsencode(key)
     if settings().write_out == "json":
         with json_array() as add:
-            _read(name, lambda each: add(_revision_value(each)), sys.stdout)
+            _read(name, lambda each, author: add(_revision_value(each, author)), sys.stdout)
     elif with_changes and settings().write_out == "simple":
         found: list[list[str]] = []
-        _read(name, lambda each: found.append(list(_revision_lines(each))))
+        _read(name, lambda each, author: found.append(list(_revision_lines(each, author))))
         write_lines(line for lines in reversed(found) for line in lines)
     else:
         rows: list[Sequence[str]] = []
         width = None if full else _value_width()
-        _read(name, lambda each: rows.append(_revision_row(each, width)))
+        _read(name, lambda each, author: rows.append(_revision_row(each, author, width)))
         rows.reverse()
         _show_rows(rows)
 
 
-def _read(key: bytes, use: Callable[[KeyRevision], None], output: IO[Any] | None = None) -> None:
-    """Call ``use`` for each revision, oldest first. ``output`` is where it prints, if it does."""
+def _read(key: bytes, use: Callable[[KeyRevision, str], None], output: IO[Any] | None = None) -> None:
+    """Call ``use`` for each revision and its author, oldest first. ``output`` is where it prints, if it does."""
 
     async def read(channel: Channel) -> None:
         past = KeyHistory(channel, key)
         count = 0
+        newest: deque[KeyRevision] = deque()  # these wait for their authors
         with progress("Reading", "revisions", output) as report:
             async for page in past.pages():
-                for each in page:
-                    use(each)
+                newest.extend(page)
+                while len(newest) > MAX_REVISIONS:
+                    use(newest.popleft(), "")
                 count += len(page)
                 report(count, 0)
+            authors = await known_authors(channel, key, [each.event.kv.mod_revision for each in newest])
+            for each in newest:
+                use(each, printable(authors.get(each.event.kv.mod_revision, "").encode()))
         if past.compacted:
             times = await known_times(channel, [past.compacted])
             when = f" ({time_text(times[past.compacted])})" if times else ""
@@ -84,29 +92,31 @@ def _read(key: bytes, use: Callable[[KeyRevision], None], output: IO[Any] | None
     run_connected(read)
 
 
-def _revision_value(each: KeyRevision) -> dict[str, object]:
+def _revision_value(each: KeyRevision, author: str) -> dict[str, object]:
     pair = each.event.kv
     value: dict[str, object] = {"revision": pair.mod_revision}
     if each.time:
         value["time"] = f"{each.time:%Y-%m-%dT%H:%M:%SZ}"
+    if author:
+        value["author"] = author
     if each.change == "deleted":
         return value | {"deleted": True}
     return value | {"version": pair.version, "lease": pair.lease, "value": printable(pair.value)}
 
 
-def _revision_lines(each: KeyRevision) -> Iterator[str]:
+def _revision_lines(each: KeyRevision, author: str) -> Iterator[str]:
     """A title, and how the value was changed."""
     deleted = " (deleted)" if each.change == "deleted" else ""
     title = f"revision {each.event.kv.mod_revision}{deleted}"
-    yield styled(f"{title}  {_time_cell(each)}".rstrip(), fg="yellow")
+    yield styled(f"{title}  {_time_cell(each)}  {author}".rstrip(), fg="yellow")
     yield from (f"    {line}" for line in value_changes(each.value_before, each.event.kv.value))
 
 
-def _revision_row(each: KeyRevision, width: int | None) -> Sequence[str]:
+def _revision_row(each: KeyRevision, author: str, width: int | None) -> Sequence[str]:
     """The cells of a table. ``width`` is that of the value; None prints all of it."""
     pair = each.event.kv
     value = printable(pair.value) if width is None else shortened(pair.value, width)
-    return str(pair.mod_revision), _time_cell(each), each.change, str(pair.version or ""), value
+    return str(pair.mod_revision), _time_cell(each), each.change, str(pair.version or ""), author, value
 
 
 def _time_cell(each: KeyRevision) -> str:
@@ -120,8 +130,8 @@ def _value_width() -> int:
 
 
 def _show_rows(rows: Sequence[Sequence[str]]) -> None:
-    """Print the table, without the column of times if the server knows none."""
-    columns = [at for at in range(len(_TITLES)) if at != _TIME or any(row[at] for row in rows)]
+    """Print the table, without the columns of times and authors if none are known."""
+    columns = [at for at in range(len(_TITLES)) if at not in _OPTIONAL or any(row[at] for row in rows)]
     chosen = [[row[at] for at in columns] for row in (_TITLES, *rows)]
     numbers = [at for at, column in enumerate(columns) if column in _NUMBERS]
     show_table(chosen[0], chosen[1:], None, numbers)

@@ -29,6 +29,7 @@ from twistedkv.app.process.logging import Log, log_of_command, log_of_twistd
 from twistedkv.app.process.service import MemberProcess
 from twistedkv.app.service import MemberService
 from twistedkv.config.load import load_config
+from twistedkv.server.persistence.worker import StorageWorker
 
 
 @implementer(IReactorFromThreads)
@@ -100,7 +101,7 @@ class LogTests(SynchronousTestCase):
     def test_audit_log_is_rotated_too(self) -> None:
         """The member goes on in a new file, which only its user can read."""
         path = self.path.with_name("audit")
-        audit_log = AuditLogService(str(path))
+        audit_log = AuditLogService(str(path), StorageWorker(_SignalReactor()))
         audit_log.startService()
         self.addCleanup(audit_log.stopService)
         audit_log.write("first")

@@ -1,0 +1,69 @@
+"""The authors of changes, of which each member's audit log has a part."""
+
+from __future__ import annotations
+
+import shutil
+from concurrent.futures import ThreadPoolExecutor
+
+from tests.support.clients.twistedkvctl import CommandCase
+from tests.support.servers.processes import TwistedkvProcess
+from twistedkv.pb import rpc_pb2 as pb
+
+_USERS = ("root", "ann", "bob")  # each calls another member
+
+
+class AuthorTests(CommandCase):
+    def test_contended_key(self) -> None:
+        """Of users who compete for a key, history names those who won, unless their member is down."""
+        cluster = self.cluster_of(*[TwistedkvProcess] * 3, options=["--bcrypt-cost=4"])
+        for each in cluster.members:
+            each.options += (f"--audit-log={self.directory / each.name}.audit",)
+        cluster.start()
+        self.server = cluster.members[0]
+        clients = {user: self.client(member) for user, member in zip(_USERS, cluster.members, strict=True)}
+        requests = [pb.AuthRoleAddRequest(name="root")]
+        for user in _USERS:
+            requests += [pb.AuthUserAddRequest(name=user, password="pw")]
+            requests += [pb.AuthUserGrantRoleRequest(user=user, role="root")]
+        for request in (*requests, pb.AuthEnableRequest()):
+            self.assertEqual(clients["root"].call(request).code, 0)
+
+        def compete(user: str) -> None:
+            client = clients[user]
+            client.call(pb.RangeRequest(key=b"k"))  # waits until this member has enabled authentication
+            client.token = client.call(pb.AuthenticateRequest(name=user, password="pw")).message.token
+            put = pb.PutRequest(key=b"k", value=user.encode())
+            for _ in range(30):
+                version = client.call(pb.RangeRequest(key=b"k")).message.kvs
+                same = pb.Compare(key=b"k", version=version[0].version if version else 0)
+                client.call(pb.TxnRequest(compare=[same], success=[pb.RequestOp(request_put=put)]))
+            client.call(put)
+
+        with ThreadPoolExecutor(3) as threads:
+            list(threads.map(compete, _USERS))
+        command = ("history", "k", "--user=ann:pw")
+        revisions = self.tkv_json(*command)
+        self.assertEqual([each.get("author") for each in revisions], [each["value"] for each in revisions])
+        titles, newest, *_ = self.tkv(*command).splitlines()
+        self.assertEqual((titles.split()[-2], newest.split()[-2]), ("AUTHOR", revisions[-1]["author"]))
+        cluster.members[2].stop()
+        known = {(each["value"], each.get("author")) for each in self.tkv_json(*command)}
+        self.assertEqual(known, {("root", "root"), ("ann", "ann"), ("bob", None)})
+
+    def test_restore(self) -> None:
+        """The line of a change that a restore has undone does not name the author of the next one, however soon."""
+        audited = [f"--audit-log={self.directory / 'audit'}"]
+        (server,) = (self.server,) = self.start(TwistedkvProcess, options=audited)
+        self.tkv("snapshot", "save", "backup")
+        self.put_all({"k": "lost"})
+        server.stop()
+        shutil.rmtree(data := server.directory / "data")
+        urls = f"--initial-cluster=m1={server.peer_url}", f"--initial-advertise-peer-urls={server.peer_url}"
+        self.tkv("snapshot", "restore", "backup", f"--data-dir={data}", "--name=m1", *urls)
+        for options in ((), tuple(audited)):
+            server.options = options
+            server.start()
+            self.put_all({"k": "new"})
+            found = self.tkv_json("history", "k")
+            server.stop()
+        self.assertEqual([each.get("author") for each in found], [None, "twistedkv-client"])

@@ -1,0 +1,52 @@
+"""Who has changed a key. Only the member that took a call has it in its audit log, so all members are asked."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Final
+
+from twistedkv.admin.servers import ask_all
+from twistedkv.client.transport.channel import Channel
+from twistedkv.client.transport.endpoints import Endpoint
+from twistedkv.errors import KVError
+from twistedkv.pb.history_pb2 import AuthorsRequest, AuthorsResponse
+from twistedkv.pb.methods import AUTHORS, MEMBER_LIST
+from twistedkv.pb.rpc_pb2 import MemberListRequest
+
+MAX_REVISIONS: Final = 1000  # servers refuse longer requests
+_TIMEOUT_S: Final = 2.0  # for the other members; a history is of use without its authors
+
+
+async def known_authors(
+    channel: Channel, key: bytes, revisions: Sequence[int], *, ask_others: bool = True
+) -> dict[int, str]:
+    """The authors of the newest :data:`MAX_REVISIONS` of these changes of a key, as far as they can be found out.
+
+    Args:
+        ask_others: False asks only the channel's server.
+    """
+    found: dict[int, str] = {}
+    wanted = sorted(revisions)[-MAX_REVISIONS:]
+
+    async def ask(server: Channel) -> AuthorsResponse:
+        missing = [each for each in wanted if each not in found]
+        return await server.unary(AUTHORS, AuthorsRequest(key=key, revisions=missing))
+
+    if not wanted:
+        return found
+    with suppress(KVError):  # etcd and earlier releases lack the method
+        first = await ask(channel)
+        found.update(first.authors)
+        if not ask_others or len(found) == len(wanted):
+            return found
+        members = (await channel.unary(MEMBER_LIST, MemberListRequest())).members
+        urls = [url for each in members if first.header.member_id != each.ID for url in each.clientURLs]
+        # The user may reach the members at other addresses than those that they advertise.
+        given = channel.endpoints if urls and len(channel.endpoints) > 1 else ()
+        endpoints = {each.text: each for each in (*given, *map(Endpoint.parse, urls))}
+        answers, _ = await ask_all(channel, endpoints.values(), ask, patient=False, timeout_s=_TIMEOUT_S)
+        for _, answer in answers:
+            if answer.header.cluster_id == first.header.cluster_id:  # an address may lead to another cluster from here
+                found.update(answer.authors)
+    return found
