@@ -33,6 +33,7 @@ Stream = Callable[[Session, Parameters], AsyncGenerator[object, None]]
 ACTIONS: Final[Mapping[str, Action]] = {
     "access": users.check_access,
     "add-member": cluster.add_member,
+    "authors": history.read_authors,
     "check-cluster": cluster.check_cluster,
     "compare-members": cluster.compare_members,
     "has-v2-keys": v2.has_v2_keys,

@@ -3,7 +3,9 @@ import { useEffect, useRef, useState } from "preact/hooks";
 import { ask, follow } from "../server/api.js";
 import { addressOf, keyLabel, toText, typedKey } from "../shared/bytes.js";
 import { html, withValue } from "../shared/html.js";
+import { emptyState, icon } from "../shared/icons.js";
 import { clockLabel, countLabel, numberLabel, sizeLabel } from "../shared/labels.js";
+import { Secret } from "../shared/secrets.js";
 import { loadStyles } from "../shared/styles.js";
 import { subscribe, useFeedProblem } from "./feed.js";
 
@@ -11,6 +13,8 @@ loadStyles("changes/style.css");
 
 const KEPT = 500; // changes
 const EARLIER = 100; // revisions whose changes are shown at first
+/** @type {Record<string, [import("../shared/icons.js").IconName, string]>} the icon and badge of each kind of change */
+const LOOKS = { created: ["plus", "good"], changed: ["pencil", ""], deleted: ["trash", "danger"] };
 
 /** @typedef {server.Change & {time: string, isMarked?: boolean, line?: Markup}} Entry a change in the log */
 
@@ -84,9 +88,18 @@ export function View({ path }) {
     </div>
     ${problem && html`<p class="error" role="alert">Changes are not shown at the moment: ${problem}</p>`}
     ${counts.skipped > 0 && html`<p class="muted">${numberLabel(counts.skipped)} changes came too fast to show.</p>`}
-    ${!shown.length && html`<p class="empty">Changes appear here as they happen.</p>`}
+    ${!shown.length && emptyState("pulse", nothingYet(prefix, isPaused))}
     <ol class="log">${shown.map(lineOf)}</ol>
   </div>`;
+}
+
+/** Why the log is empty, and what to do. @param {string} prefix @param {boolean} isPaused */
+function nothingYet(prefix, isPaused) {
+  if (isPaused) return html`<p><strong>The log is paused.</strong><br />Press Continue to see changes again.</p>`;
+  const advice = prefix
+    ? "No key that starts with this text has changed yet. Shorten the text to see more."
+    : html`Leave this view open while you deploy, or change one of the <a href="#/keys">keys</a>.`;
+  return html`<p><strong>Changes appear here as they happen.</strong><br />${advice}</p>`;
 }
 
 /** The line of a change. It is created once, so Preact skips it when lines are added. @param {Entry} change */
@@ -98,10 +111,15 @@ function lineOf(change) {
 /** @param {{change: Entry}} properties */
 function Change({ change }) {
   const kind = change.isDeleted ? "deleted" : change.isNew ? "created" : "changed";
-  const value = change.isDeleted ? "" : (toText(change.preview) ?? sizeLabel(change.bytes));
+  const [picture, badge] = LOOKS[kind];
+  const address = addressOf(change.name);
+  const label = keyLabel(change.name);
+  const value = change.isDeleted
+    ? html`<a href=${address} aria-label="See the history of ${label}">${icon("clock")}See the history</a>`
+    : html`<${Secret} name=${change.name}>${toText(change.preview) ?? sizeLabel(change.bytes)}<//>`;
   return html`<li class="${kind} ${change.isMarked ? "is-marked" : ""}">
-    <time>${change.time}</time> <span class="kind">${kind}</span>
-    ${" "}<a href=${addressOf(change.name)}>${keyLabel(change.name)}</a>
+    <time>${change.time}</time> <span class="kind badge ${badge}">${icon(picture)}${kind}</span>
+    ${" "}<a href=${address}>${label}</a>
     ${" "}<span class="preview">${value}</span>
   </li>`;
 }

@@ -1,13 +1,14 @@
 // The revisions of a key, any two of them side by side, and the way back to one.
 import { useEffect, useState } from "preact/hooks";
 import { useFeedProblem } from "../changes/feed.js";
-import { call, follow } from "../server/api.js";
+import { ask, call, follow } from "../server/api.js";
 import { isAborted, messageOf } from "../server/request.js";
 import { useAnswer } from "../shared/answers.js";
 import { toText } from "../shared/bytes.js";
 import { confirm } from "../shared/dialogs.js";
 import { html, withValue } from "../shared/html.js";
 import { sizeLabel, timeLabel } from "../shared/labels.js";
+import { Secret } from "../shared/secrets.js";
 import { putIfUnchanged } from "./changing.js";
 import { Difference } from "./difference.js";
 import { format, kindsOf } from "./format.js";
@@ -52,6 +53,12 @@ export function History({ name, pair, mayChange }) {
     })().catch((failure) => isAborted(failure) || setError(messageOf(failure)));
     return () => request.abort();
   }, [name, pair?.mod_revision, outage]);
+  // The list does not wait for the authors, because a member that is down delays them.
+  const listed = revisions.slice(0, limit);
+  /** @param {AbortSignal} signal @returns {Promise<Record<string, string>>} */
+  const readAuthors = async (signal) =>
+    listed.length ? ask("authors", { key: name, revisions: listed.map((each) => each.revision) }, signal) : {};
+  const [authors = {}] = useAnswer(readAuthors, [revisions, limit]);
 
   /** @param {string} revision */
   const restore = async (revision) => {
@@ -66,7 +73,8 @@ export function History({ name, pair, mayChange }) {
     const now = pair?.value ?? "";
     await confirm({
       title: `Put back the value of revision ${revision}?`,
-      content: html`<${Comparison} before=${now} after=${value} titles=${["Now", `Revision ${revision}`]} />`,
+      content: html`<${Comparison} name=${name} before=${now} after=${value}
+        titles=${["Now", `Revision ${revision}`]} />`,
       action: "Put back",
       act: async () => {
         const text = `Restored the value of revision ${revision}.`;
@@ -80,6 +88,9 @@ export function History({ name, pair, mayChange }) {
   const select = (at, revision) => setChosen(at ? [chosen[0], revision] : [revision, chosen[1]]);
 
   const hasTimes = revisions.some((each) => each.time); // etcd does not record them
+  const hasAuthors = listed.some((each) => authors[each.revision]);
+  /** @param {server.Revision} each */
+  const preview = (each) => html`<${Secret} name=${name}>${toText(each.preview) ?? sizeLabel(each.bytes)}<//>`;
   const problem = error && html`<p class="error" role="alert">${error}</p>`;
   if (!compacted) return problem || html`<p class="empty" role="status">Reading the history… ${read || ""}</p>`;
   return html`
@@ -91,14 +102,16 @@ export function History({ name, pair, mayChange }) {
       html`<div class="scroll"><table class="revisions">
         <thead><tr>
           <th scope="col">Revision</th>${hasTimes && html`<th scope="col">Time</th>`}
-          <th scope="col">Change</th><th scope="col">Value</th><td></td>
+          <th scope="col">Change</th>${hasAuthors && html`<th scope="col">Author</th>`}
+          <th scope="col">Value</th><td></td>
         </tr></thead>
-        <tbody>${revisions.slice(0, limit).map(
+        <tbody>${listed.map(
           (each) => html`<tr key=${each.revision}>
             <td>${each.revision}</td>
             ${hasTimes && html`<td>${each.time ? timeLabel(each.time) : ""}</td>`}
             <td>${each.change}</td>
-            <td class="preview">${each.change === "deleted" ? "" : (toText(each.preview) ?? sizeLabel(each.bytes))}</td>
+            ${hasAuthors && html`<td class="author">${authors[each.revision]}</td>`}
+            <td class="preview">${each.change === "deleted" ? "" : preview(each)}</td>
             <td>${
               mayChange &&
               each.change !== "deleted" &&
@@ -143,20 +156,22 @@ function Compared({ name, revisions, chosen, select }) {
   return html`<div class="compared">
     <div class="toolbar">${choice(0, "Compare revision")}${choice(1, "with revision")}</div>
     ${error && html`<p class="error" role="alert">${error}</p>`}
-    ${values && !error && html`<${Comparison} before=${values[0]} after=${values[1]} titles=${titles} />`}
+    ${values && !error && html`<${Comparison} name=${name} before=${values[0]} after=${values[1]} titles=${titles} />`}
   </div>`;
 }
 
 /**
- * Two values, formatted if both are of the same kind.
- * @param {{before: string, after: string, titles: string[]}} properties
+ * Two values of the key `name`, formatted if both are of the same kind.
+ * @param {{name: string, before: string, after: string, titles: string[]}} properties
  */
-function Comparison({ before, after, titles }) {
+function Comparison({ name, before, after, titles }) {
   const findKind = async () => {
     const [left, right] = await Promise.all([kindsOf(before), kindsOf(after)]);
     return (before ? left : right).find((each) => (after ? right : left).includes(each));
   };
   const [kind] = useAnswer(findKind, [before, after]);
   if (!kind) return null;
-  return html`<${Difference} before=${format(before, kind)} after=${format(after, kind)} titles=${titles} />`;
+  return html`<${Secret} name=${name}>
+    <${Difference} before=${format(before, kind)} after=${format(after, kind)} titles=${titles} />
+  <//>`;
 }
