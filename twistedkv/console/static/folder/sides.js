@@ -91,9 +91,9 @@ export function Sides({ prefix, otherPrefix, otherRevision, filter, rights, onRe
     ${
       differs &&
       opened === name &&
-      html`<tr class="lines"><td colspan="4"><${Secret} name=${key}>
+      html`<tr class="lines"><td colspan="4">
         <${Lines} key=${table.input} name=${name} left=${left} right=${right} ...${sides} titles=${titles} />
-      <//></td></tr>`
+      </td></tr>`
     }`;
   };
   const summary = table.differing
@@ -138,7 +138,8 @@ function Lines({ name, left, right, prefix, otherPrefix, otherRevision, titles }
     [left?.revision, right?.revision],
   );
   if (error) return html`<p class="error" role="alert">${error}</p>`;
-  return values && html`<${Comparison} before=${values[0]} after=${values[1]} titles=${titles} />`;
+  const key = joined(prefix, name);
+  return values && html`<${Comparison} name=${key} before=${values[0]} after=${values[1]} titles=${titles} />`;
 }
 
 /** @param {string} title @param {[string, string]} verbs @param {server.Streams["restore"][0]} parameters */

@@ -8,6 +8,7 @@ declare namespace server {
       { name: string; peerURLs: string[]; isLearner: boolean; isReplica: boolean },
       Record<string, string>,
     ];
+    authors: [{ key: string; revisions: string[] }, Record<string, string>];
     "check-cluster": [Empty, Finding[]];
     "compare-members": [Empty, Finding[]];
     "has-v2-keys": [Empty, boolean];
@@ -53,7 +54,7 @@ declare namespace server {
     ];
     undo: [{ steps: Step[] }, { done: number; kept: number; skipped: number }];
     history: [{ key: string }, Revision[] | { compacted: string }];
-    search: [{ part: string; after: string }, { entries: Entry[]; last: string; left: number; more?: boolean }];
+    search: [{ words: string; after: string }, { entries: Entry[]; last: string; left: number; more?: boolean }];
     sizes: [{ prefixes: string[] }, Size & { name: string }];
     snapshot: [Empty, { url: string } | { sent: number; of: number }];
   }
@@ -62,7 +63,7 @@ declare namespace server {
   type Session = { user: string; hasPassword: boolean; isReadOnly: boolean; servers: string[]; version: string };
 
   // Keys
-  type Entry = { name: string; isLevel?: boolean; lease?: string };
+  type Entry = { name: string; isLevel?: boolean; lease?: string; piece?: string[] };
   type Level = { entries: Entry[]; more: boolean; revision?: string; isRestricted?: boolean };
   type Size = { count: number; bytes: number; isExact: boolean };
   type Progress = { done: number; of: number; step?: Step | null; isReading?: boolean };
