@@ -17,7 +17,7 @@ TOO_WIDE: Final = """
 VIEWS: Final = {  # and a text that is there when the view is complete
     "keys": "config/",
     "keys/config/a-long-name/that-needs-more-than-one-line/on-a-narrow-screen": "8080",
-    "keys/config/": "1 key",
+    "keys/config/": "narrow-screen",
     "changes": "created",
     "cluster": "Raft index",
     "coordination": "Leases",

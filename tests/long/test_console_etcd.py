@@ -15,6 +15,7 @@ from tests.support.corruption import corrupt
 from tests.support.servers.processes import Etcd37Process, EtcdProcess
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.auth_pb2 import Permission
+from twistedkv.pb.rpc_pb2 import CompactionRequest
 
 
 class Etcd35Tests(BrowserCase):
@@ -55,6 +56,25 @@ class Etcd35Tests(BrowserCase):
         self.press("Revoke lease")
         self.confirm("Revoke, and delete 1 key")
         expect(page.get_by_text("There are no leases.")).to_be_visible()
+
+    def test_folder(self) -> None:
+        """Without times, the table and the slider show revisions. A revert and its undo work."""
+        self.start_server(kind=self.kind)
+        for value in ("first", "old", "new"):
+            self.put("f/a", value)
+        self.call(CompactionRequest(revision=3))
+        page = self.open_console(view="keys/f/")
+        expect(page.get_by_role("row").last).to_contain_text("revision 4")
+        expect(page.get_by_role("slider")).to_have_attribute("min", "3")
+        expect(page.get_by_role("button", name="1 hour ago")).to_have_count(0)
+        page.get_by_label("Go to a revision").fill("3")
+        page.keyboard.press("Enter")
+        self.press("Revert all 1")
+        expect(self.dialog()).to_contain_text("1 changed")
+        self.confirm("Revert")
+        expect(page.get_by_label("Value of f/a")).to_have_value("old")
+        self.press("Undo")
+        expect(page.get_by_label("Value of f/a")).to_have_value("new")
 
     def test_restricted_user(self) -> None:
         """The page shows what a user may read and change, although etcd before 3.7 hides that authentication is on."""

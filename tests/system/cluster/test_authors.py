@@ -44,8 +44,9 @@ class AuthorTests(CommandCase):
         command = ("history", "k", "--user=ann:pw")
         revisions = self.tkv_json(*command)
         self.assertEqual([each.get("author") for each in revisions], [each["value"] for each in revisions])
-        titles, newest, *_ = self.tkv(*command).splitlines()
-        self.assertEqual((titles.split()[-2], newest.split()[-2]), ("AUTHOR", revisions[-1]["author"]))
+        self.assertEqual(
+            self.tkv(*command).split()[:5], ["REVISION", "TIME", "CHANGE", "VERSION", "VALUE"]
+        )  # in a pipe
         cluster.members[2].stop()
         known = {(each["value"], each.get("author")) for each in self.tkv_json(*command)}
         self.assertEqual(known, {("root", "root"), ("ann", "ann"), ("bob", None)})

@@ -40,9 +40,9 @@ _NO_HISTORY: Final = (
 def history(key: str, with_changes: bool, full: bool) -> None:
     """Show the revisions of a key, newest first.
 
-    Shows the time of each revision, if the server has recorded it, its author, if a member's audit log knows it, and
-    the beginning of the value. Compacted revisions are not available. With "-w json", values are complete, and the
-    oldest revision comes first.
+    Shows the time of each revision, if the server has recorded it, and the beginning of the value. In a terminal and in
+    JSON, it names the author if a member's audit log knows it. Compacted revisions are not available. With "-w json",
+    values are complete, and the oldest revision comes first.
 
     \b
     Examples:
@@ -79,7 +79,9 @@ def _read(key: bytes, use: Callable[[KeyRevision, str], None], output: IO[Any] |
                     use(newest.popleft(), "")
                 count += len(page)
                 report(count, 0)
-            authors = await known_authors(channel, key, [each.event.kv.mod_revision for each in newest])
+            revisions = [each.event.kv.mod_revision for each in newest]
+            has_room = settings().write_out == "json" or sys.stdout.isatty()  # scripts count the columns of the text
+            authors = await known_authors(channel, key, revisions) if has_room else {}
             for each in newest:
                 use(each, printable(authors.get(each.event.kv.mod_revision, "").encode()))
         if past.compacted:
