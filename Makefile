@@ -51,6 +51,9 @@ check: .venv/.dev .venv/.protoc ## Check style, types and generated files.
 check-console: tools/console/node_modules ## Check style and types of the console's JavaScript. Needs Node.js and npm.
 	npm --prefix tools/console --silent run check
 
+vendor: tools/console/node_modules ## Bundle the console's editor, CodeMirror, again. Needs Node.js and npm.
+	npm --prefix tools/console --silent run vendor
+
 test-system: .venv/.dev helm seaweedfs ## Test real processes and the manual's examples. Needs etcdctl, curl, faketime, Prometheus, nginx and dig.
 	$(TIER) tests.system
 
