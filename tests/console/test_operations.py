@@ -27,7 +27,7 @@ class OperationTests(SharedServerCase):
         dialog.get_by_role("button", name="Create").click()
         expect(page.get_by_role("heading", name="new")).to_be_visible()
         expect(page.locator(".facts")).to_contain_text("8 min")
-        self.press("Copy")
+        self.press("Copy to")
         self.confirm("Copy", name="copy")
         expect(page.get_by_role("heading", name="copy")).to_be_visible()
         self.press("Rename")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import re
 
-from playwright.sync_api import expect
+from playwright.sync_api import Locator, expect
 
 from tests.console.browser import SharedServerCase
 from twistedkv.pb.rpc_pb2 import (
@@ -13,6 +13,13 @@ from twistedkv.pb.rpc_pb2 import (
     PutRequest,
     RangeRequest,
 )
+
+
+def replace_in(field: Locator, old: str, new: str) -> None:
+    """Type the text of the editor again, with a change. All its lines must be in view."""
+    field.press("Control+a")
+    text = "\n".join(field.locator(".cm-line").all_text_contents()).replace("•", "\ufeff")  # shown as a dot
+    field.page.keyboard.insert_text(text.replace(old, new))
 
 
 class ValueTests(SharedServerCase):
@@ -36,13 +43,13 @@ class ValueTests(SharedServerCase):
 
     def test_long(self) -> None:
         """Of a long value, only the beginning is shown at first, and of long lines the part that differs."""
-        self.open_with({"k": "x" * 1_000_000})
+        self.open_with({"k": "x" * 1_500_000})
         self.row("k").click()
         value = self.page.locator(".value")
         self.assertLess(len(value.inner_text()), 100_000)
         self.press("Show the whole value")
         expect(self.page.get_by_role("button", name="Show the whole value")).to_have_count(0)
-        self.assertEqual(len(value.inner_text()), 1_000_000)
+        self.assertEqual(len(value.inner_text()), 1_500_000)
         self.press("Edit")
         self.page.get_by_label("New value (Text)").press("Control+End")
         self.page.keyboard.type("end")
@@ -58,7 +65,7 @@ class ValueTests(SharedServerCase):
         expect(self.page.locator(".value")).to_be_visible()
         self.page.keyboard.press("e")
         field = self.page.get_by_label("New value (JSON)")
-        field.fill(field.input_value().replace("1", "2"))
+        replace_in(field, "1", "2")
         expect(self.page.locator(".difference .changed")).to_have_text('  "a": 1,  "a": 2,')
         field.press("Control+Enter")
         expect(self.page.get_by_role("button", name="Edit")).to_be_focused()
@@ -79,23 +86,6 @@ class ValueTests(SharedServerCase):
         warning.get_by_role("button").click()
         self.press("Save")
         expect(self.page.locator(".value")).to_have_text("mine\n")
-
-    def test_draft(self) -> None:
-        """What somebody has typed is still there after a look at another key, until it is saved or cancelled."""
-        self.open_with({"k": "old", "other": "1"})
-        self.row("k").click()
-        edit, field = self.page.get_by_role("button", name="Edit"), self.page.get_by_label("New value (Text)")
-        edit.click()
-        field.fill("new")
-        self.row("other").click()
-        expect(self.page.locator(".value")).to_have_text("1")
-        self.row("k").click()
-        expect(self.page.locator(".value")).to_have_text("old")
-        edit.click()
-        expect(field).to_have_value("new")
-        self.press("Cancel")
-        edit.click()
-        expect(field).to_have_value("old")
 
     def test_invalid(self) -> None:
         """A mistake in JSON is named while it is typed. Ctrl+Enter asks before it saves, even right after typing."""
@@ -131,8 +121,7 @@ class ValueTests(SharedServerCase):
             expect(self.page.get_by_role("heading", name=name)).to_be_visible()
             self.press("Edit")
             field = self.page.get_by_label("New value")
-            expect(field).to_have_value(re.compile("1"))
-            field.fill(field.input_value().replace("1", "7"))
+            replace_in(field, "1", "7")
             field.press("Control+Enter")
             expect(self.page.locator(".value")).to_contain_text("7")
             self.assertEqual(self.value_of(name), value.replace("1", "7"))

@@ -35,7 +35,7 @@ class Etcd35Tests(BrowserCase):
         self.row("config/").click()
         self.row("port").click()
         self.press("Edit")
-        expect(page.get_by_label("New value")).to_have_value("80")
+        expect(page.get_by_label("New value")).to_have_text("80")
         page.get_by_label("New value").fill("81")
         self.press("Save")
         expect(page.locator(".value")).to_have_text("81")

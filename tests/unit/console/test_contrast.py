@@ -29,7 +29,8 @@ class ContrastTests(SynchronousTestCase):
     """The colours of style.css, by WCAG AA: 4.5 for texts, and 3 for focus rings, marks and the borders of fields."""
 
     def setUp(self) -> None:
-        styles = (files("twistedkv.console") / "static" / "style.css").read_text()
+        static = files("twistedkv.console") / "static"
+        styles = (static / "style.css").read_text() + (static / "keys" / "style.css").read_text()
         found = re.findall(r"--([\w-]+): light-dark\((#\w{6}), (#\w{6})\)", styles)
         self.colors = {name: colors for name, *colors in found}
 
@@ -46,6 +47,11 @@ class ContrastTests(SynchronousTestCase):
         self.check(TEXTS, BACKGROUNDS, 4.5)
         self.check(("good",), ("page", "surface", "sunken"), 4.5)
         self.check(("on-accent",), ("accent",), 4.5)
+
+    def test_syntax(self) -> None:
+        """The colours of JSON and YAML can be read in a value, in a line with a mistake, and in a match of a search."""
+        parts = ("code-name", "code-string", "code-literal", "code-comment")
+        self.check(parts, ("surface", "sunken", "removed", "changed"), 4.5)
 
     def test_controls(self) -> None:
         """Fields have a border that can be seen."""

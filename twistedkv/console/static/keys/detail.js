@@ -6,13 +6,18 @@ import { isAborted, messageOf } from "../server/request.js";
 import { useAnswer } from "../shared/answers.js";
 import { keyLabel, toBytes } from "../shared/bytes.js";
 import { html } from "../shared/html.js";
+import { icon } from "../shared/icons.js";
 import { sizeLabel, timeLabel } from "../shared/labels.js";
+import { Secret } from "../shared/secrets.js";
 import { useShortcut } from "../shared/shortcuts.js";
+import { Breadcrumb } from "./breadcrumb.js";
+import { draftOf, setDraft, useDraftNames } from "./drafts.js";
 import { Editor } from "./editor.js";
 import { format, kindsOf, kubernetesObject } from "./format.js";
 import { History } from "./history.js";
 import { copyKeys, createKey, deleteKey } from "./operations.js";
 import { TimeLeft } from "./rows.js";
+import { copyText, download, upload } from "./transfer.js";
 
 const SHOWN = 50_000; // characters of a value, until the user asks for all: browsers are slow with long texts
 
@@ -63,7 +68,16 @@ function useKey(name) {
 
 /** @param {{name: string, rights: import("./rights.js").KeyRights}} properties */
 export function KeyDetail({ name, rights }) {
-  return html`<h1>${keyLabel(name)}</h1><${KeyContent} name=${name} rights=${rights} />`;
+  const hasDraft = useDraftNames().includes(name);
+  return html`
+    <div class="key-heading">
+      <${Breadcrumb} name=${name} />
+      <button class="quiet only-icon" aria-label="Copy name" title="Copy name"
+        onClick=${() => copyText(keyLabel(name), "the name")}>${icon("copy")}</button>
+      ${hasDraft && html`<span class="badge warning">Unsaved</span>`}
+    </div>
+    <${KeyContent} name=${name} rights=${rights} />
+  `;
 }
 
 /** What is below the name of a key. @param {{name: string, rights: import("./rights.js").KeyRights}} properties */
@@ -76,7 +90,14 @@ export function KeyContent({ name, rights }) {
     edit.current?.focus();
   };
   const mayChange = rights.mayChange(name);
-  useShortcut("e", KEY_SHORTCUTS.e, () => pair && mayChange && setPart("editor"));
+  const hasDraft = useDraftNames().includes(name);
+  const isEditing = part === "editor" && pair;
+  const startEditing = () => setPart("editor");
+  const discard = () => {
+    setDraft(name, null);
+    edit.current?.focus();
+  };
+  useShortcut("e", KEY_SHORTCUTS.e, () => pair && mayChange && startEditing());
   useShortcut("h", KEY_SHORTCUTS.h, () => setPart("history"));
   useShortcut("Delete", KEY_SHORTCUTS.Delete, () => pair && mayChange && deleteKey(name));
   if (pair === undefined)
@@ -87,22 +108,42 @@ export function KeyContent({ name, rights }) {
   return html`
     ${error && html`<p class="error" role="alert">${error}</p>`}
     ${pair ? html`<${Facts} pair=${pair} />` : html`<p>This key does not exist.</p>`}
-    <div class="toolbar">
+    ${
+      hasDraft &&
+      !isEditing &&
+      html`<${DraftOffer} name=${name} onContinue=${pair && mayChange && startEditing}
+        onDiscard=${discard} />`
+    }
+    <div class="toolbar key-actions">
       <div role="tablist" class="tabs">${pair && tab("value", "Value")}${tab("history", "History")}</div>
-      ${pair && mayChange && html`<button ref=${edit} onClick=${() => setPart("editor")}>Edit</button>`}
-      ${pair && rights.mayChangeSome() && html`<button onClick=${() => copyKeys(name, false)}>Copy to…</button>`}
+      ${
+        pair &&
+        mayChange &&
+        html`<button ref=${edit} class=${isEditing ? "" : "primary"} onClick=${startEditing}>
+          ${icon("pencil")}Edit
+        </button>`
+      }
+      ${
+        pair &&
+        rights.mayChangeSome() &&
+        html`<button onClick=${() => copyKeys(name, false)}>${icon("copyTo")}Copy to…</button>`
+      }
       ${
         pair &&
         mayChange &&
         html`
-          <button onClick=${() => copyKeys(name, true)}>Rename</button>
-          <button class="danger" onClick=${() => deleteKey(name)}>Delete</button>
+          <button onClick=${() => copyKeys(name, true)}>${icon("rename")}Rename</button>
+          <button class="danger" onClick=${() => deleteKey(name)}>${icon("trash")}Delete</button>
         `
       }
-      ${!pair && mayChange && html`<button onClick=${() => createKey(keyLabel(name))}>Create</button>`}
+      ${
+        !pair &&
+        mayChange &&
+        html`<button class="primary" onClick=${() => createKey(keyLabel(name))}>${icon("plus")}Create</button>`
+      }
     </div>
-    ${part === "editor" && pair && html`<${Editor} pair=${pair} onClose=${endEditing} />`}
-    ${part === "value" && pair && html`<${Value} value=${pair.value ?? ""} />`}
+    ${isEditing && html`<${Editor} pair=${pair} onClose=${endEditing} />`}
+    ${part === "value" && pair && html`<${Value} pair=${pair} mayChange=${mayChange} />`}
     ${(part === "history" || !pair) && html`<${History} name=${name} pair=${pair} mayChange=${mayChange} />`}
   `;
 }
@@ -122,28 +163,83 @@ function Facts({ pair }) {
   </dl>`;
 }
 
-/** A value in the format that the user has chosen, or in the best one. @param {{value: string}} properties */
-function Value({ value }) {
+/**
+ * Offers an unsaved edit. If the key is gone or may no longer be changed, the text can still be copied.
+ * @param {{name: string, onContinue: (() => void) | false | null, onDiscard: () => void}} properties
+ */
+function DraftOffer({ name, onContinue, onDiscard }) {
+  const copy = () => copyText(draftOf(name)?.text ?? "", "your text");
+  return html`<div class="draft">
+    <p>${icon("pencil")} Your edit of this value is not saved yet.</p>
+    <button onClick=${onContinue || copy}>${onContinue ? "Continue" : "Copy my text"}</button>
+    <button class="quiet" onClick=${onDiscard}>Discard</button>
+  </div>`;
+}
+
+/**
+ * A value in the format that the user has chosen, or in the best one.
+ * @param {{pair: etcd.KeyValue, mayChange: boolean}} properties
+ */
+function Value({ pair, mayChange }) {
+  const { value = "" } = pair;
   const [kinds = []] = useAnswer(() => kindsOf(value), [value]);
   const [chosen, setChosen] = useState("");
-  const [isWhole, setWhole] = useState(false);
+  const chooser = useRef(/** @type {HTMLInputElement | null} */ (null));
   const kind = kinds.find((each) => each === chosen) ?? kinds[0];
-  const text = useMemo(() => (kind ? format(value, kind) : ""), [value, kind]);
-  if (!value) return html`<p class="empty">The value is empty.</p>`;
-  if (!kinds.length) return null;
+  if (!kind) return null;
   const object = kubernetesObject(value);
   const place = object?.namespace ? ` in namespace ${object.namespace}` : "";
+  const copy = () =>
+    kind === "Hex" ? copyText(format(value, kind), "the value as hex") : copyText(format(value, "Text"), "the value");
+  /** @param {EventAt<HTMLInputElement>} event */
+  const choose = ({ currentTarget: input }) => {
+    if (input.files?.length) upload(pair, input.files[0]);
+    input.value = ""; // so that the same file can be chosen again
+  };
   return html`
     ${object && html`<p><strong>Kubernetes ${object.kind} ${object.name}</strong>${place} (${object.apiVersion})</p>`}
-    <div class="kinds" role="radiogroup" aria-labelledby="kinds-label">
-      <span id="kinds-label" class="muted">Show as</span>
-      ${kinds.map(
-        (each) => html`<label>
-          <input type="radio" name="kind" checked=${each === kind} onChange=${() => setChosen(each)} />${each}
-        </label>`,
-      )}
+    <div class="value-box">
+      <div class="value-bar">
+        <div class="kinds" role="radiogroup" aria-label="Show as">
+          ${kinds.map(
+            (each) => html`<label>
+              <input type="radio" name="kind" checked=${each === kind} onChange=${() => setChosen(each)} />${each}
+            </label>`,
+          )}
+        </div>
+        <div>
+          <button class="quiet" onClick=${copy}>${icon("copy")}Copy value</button>
+          <button class="quiet" onClick=${() => download(pair)}>${icon("download")}Download</button>
+          ${
+            mayChange &&
+            html`
+            <button class="quiet" onClick=${() => chooser.current?.click()}>${icon("upload")}Upload</button>
+            <input type="file" hidden ref=${chooser} onChange=${choose} />
+          `
+          }
+        </div>
+      </div>
+      ${
+        value
+          ? html`<${Secret} name=${pair.key}><${Text} value=${value} kind=${kind} /><//>`
+          : html`<p class="empty">The value is empty.</p>`
+      }
     </div>
-    <pre class="value" tabindex="0">${isWhole ? text : text.slice(0, SHOWN)}</pre>
+  `;
+}
+
+/** @param {{value: string, kind: import("./format.js").Kind}} properties */
+function Text({ value, kind }) {
+  const [isWhole, setWhole] = useState(false);
+  const hasSyntax = kind === "JSON" || kind === "YAML";
+  const [syntax] = useAnswer(async () => (hasSyntax ? import("./syntax.js") : null), [hasSyntax]);
+  const text = useMemo(() => format(value, kind), [value, kind]);
+  const start = useMemo(() => {
+    const plain = text.slice(0, SHOWN);
+    return syntax && hasSyntax ? syntax.coloured(plain, kind) : plain;
+  }, [text, kind, syntax]);
+  return html`
+    <pre class="value" tabindex="0">${start}${isWhole && text.slice(SHOWN)}</pre>
     ${!isWhole && text.length > SHOWN && html`<button onClick=${() => setWhole(true)}>Show the whole value</button>`}
   `;
 }

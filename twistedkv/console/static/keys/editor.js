@@ -1,74 +1,76 @@
 // Changes a value: shows the difference first, and saves only if nobody else has changed the key.
-import { useEffect, useMemo, useRef, useState } from "preact/hooks";
-import { messageOf } from "../server/request.js";
+import { useEffect, useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
+import { messageOf, NO_RESPONSE } from "../server/request.js";
+import { useAnswer } from "../shared/answers.js";
 import { confirm } from "../shared/dialogs.js";
-import { html, withValue } from "../shared/html.js";
+import { html } from "../shared/html.js";
 import { putIfUnchanged } from "./changing.js";
 import { Difference } from "./difference.js";
-import { editable, kindsOf, parse, problemOf, yamlProblem } from "./format.js";
+import { draftOf, setDraft } from "./drafts.js";
+import { editable, kindsOf, parse, problemOf } from "./format.js";
 
-/** @import { Kind } from "./format.js" */
+/** @import { Draft } from "./drafts.js" */
+/** @import { Problem } from "./format.js" */
+/** @typedef {{pair: etcd.KeyValue, onClose: () => void}} Properties */
 
 const CHECK_PAUSE_MS = 300;
 
-/**
- * Text that was typed but not saved, by key. The user may look at other keys meanwhile.
- * @type {Map<string, {base: etcd.KeyValue, kind: Kind | "", text: string}>}
- */
-const drafts = new Map();
-addEventListener("beforeunload", (event) => drafts.size && event.preventDefault());
-
-/** @param {Kind | ""} kind @param {string} text */
-const findProblem = async (kind, text) => (kind === "YAML" ? yamlProblem(text) : problemOf(kind, text));
-
-/** @param {string} kind @param {string} problem */
-function confirmInvalid(kind, problem) {
-  return confirm({ title: `This is not valid ${kind}`, content: html`<p>${problem}</p>`, action: "Save anyway" });
+/** @param {string} kind @param {Problem} problem */
+function confirmInvalid(kind, { text, line }) {
+  const content = html`<p>${line && `Line ${line}: `}${text}</p>`;
+  return confirm({ title: `This is not valid ${kind}`, content, action: "Save anyway" });
 }
 
-/** @param {{pair: etcd.KeyValue, onClose: () => void}} properties */
+/** @param {etcd.KeyValue} pair @returns {Promise<Draft>} */
+async function newDraft(pair) {
+  const [kind] = await kindsOf(pair.value ?? "");
+  return { base: pair, kind, text: editable(pair.value ?? "", kind) };
+}
+
+/** @param {Properties} properties */
 export function Editor({ pair, onClose }) {
-  const [base, setBase] = useState(drafts.get(pair.key)?.base ?? pair); // what the text is compared with
-  const [kind, setKind] = useState(/** @type {Kind | ""} */ (""));
-  const [text, setText] = useState("");
-  const [compared, setCompared] = useState(""); // the text a moment ago: comparing long texts takes time
-  const [problem, setProblem] = useState("");
+  const [loaded, error] = useAnswer(() => Promise.all([import("./field.js"), draftOf(pair.key) ?? newDraft(pair)]), []);
+  const waiting = useRef(/** @type {HTMLElement | null} */ (null));
+  useLayoutEffect(() => waiting.current?.focus(), []); // what is typed too early must not count as shortcuts
+  if (error) return html`<p class="error" role="alert">${NO_RESPONSE} Then load this page again.</p>`;
+  if (loaded) return html`<${Form} pair=${pair} onClose=${onClose} Field=${loaded[0].Field} start=${loaded[1]} />`;
+  /** @param {KeyboardEvent} event */
+  const press = (event) => {
+    event.stopPropagation();
+    if (event.key === "Escape") onClose();
+  };
+  return html`<p class="empty editor" tabindex="-1" ref=${waiting} onKeyDown=${press}>Loading…</p>`;
+}
+
+/** @param {Properties & {Field: typeof import("./field.js").Field, start: Draft}} properties */
+function Form({ pair, onClose, Field, start }) {
+  const { kind } = start;
+  const [base, setBase] = useState(start.base); // what the text is compared with
+  const [text, setText] = useState(start.text);
+  const [compared, setCompared] = useState(text); // the text a moment ago: comparing long texts takes time
+  const [problem, setProblem] = useState(/** @type {Problem | null} */ (null));
   const [error, setError] = useState("");
-  const field = useRef(/** @type {HTMLElement | null} */ (null));
-  useEffect(() => {
-    kindsOf(pair.value ?? "").then(([best]) => {
-      const draft = drafts.get(pair.key);
-      setKind(draft?.kind ?? best);
-      const start = draft?.text ?? editable(pair.value ?? "", best);
-      setText(start);
-      setCompared(start);
-      field.current?.focus();
-    });
-  }, []);
   useEffect(() => {
     const check = async () => {
       setCompared(text);
-      setProblem(await findProblem(kind, text));
+      setProblem(await problemOf(kind, text));
     };
     const waiting = setTimeout(check, CHECK_PAUSE_MS);
     return () => clearTimeout(waiting);
-  }, [text, kind]);
+  }, [text]);
 
-  const before = useMemo(() => (kind ? editable(base.value ?? "", kind) : ""), [base, kind]);
+  const before = useMemo(() => editable(base.value ?? "", kind), [base]);
+  useLayoutEffect(() => setDraft(pair.key, text === before ? null : { base, kind, text }), [base, text]);
   const isOutdated = pair.mod_revision !== base.mod_revision;
-  const type = withValue((typed) => {
-    setText(typed);
-    drafts.set(pair.key, { base, kind, text: typed });
-  });
   const close = () => {
-    drafts.delete(pair.key);
+    setDraft(pair.key, null);
     onClose();
   };
   const maySave = text !== before && !isOutdated;
   /** @param {boolean} isWarned */
   const save = async (isWarned) => {
     setError("");
-    const found = await findProblem(kind, text); // `problem` may be that of the text a moment ago
+    const found = await problemOf(kind, text); // `problem` may be that of the text a moment ago
     setProblem(found);
     if (found && (kind === "Hex" || !(isWarned || (await confirmInvalid(kind, found))))) return;
     try {
@@ -83,9 +85,13 @@ export function Editor({ pair, onClose }) {
   };
   /** @param {KeyboardEvent} event */
   const press = (event) => {
+    // Outside its shadow root the field looks like a plain <div>, in which letters would count as shortcuts.
+    if (!(event.target instanceof HTMLButtonElement)) event.stopPropagation();
+    if (event.defaultPrevented) return; // the field has used the key, for example to close its search
     if (event.key === "Escape" && text === before) close();
     if (event.key === "Enter" && (event.ctrlKey || event.metaKey) && maySave) save(false);
   };
+  const label = `New value (${kind})`;
   return html`<div class="editor" onKeyDown=${press}>
     ${
       isOutdated &&
@@ -97,11 +103,8 @@ export function Editor({ pair, onClose }) {
         </div>
       </div>`
     }
-    <label>
-      New value (${kind})
-      <textarea ref=${field} rows="12" spellcheck=${false} value=${text} onInput=${type}></textarea>
-    </label>
-    ${problem && html`<p class="error" role="status">${kind === "Hex" ? "" : `Not valid ${kind}: `}${problem}</p>`}
+    <h2>${label}</h2>
+    <${Field} label=${label} kind=${kind} start=${start.text} problem=${problem} onInput=${setText} />
     <h2>What will change</h2>
     <${Difference} before=${before} after=${compared} titles=${["Now", "After saving"]} />
     ${error && html`<p class="error" role="alert">${error}</p>`}

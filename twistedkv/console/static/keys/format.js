@@ -10,12 +10,19 @@ const BINARY = /[^\t-\r -\uffff]/; // control characters other than white space
 const JSON_TOKENS = /"(?:[^"\\]|\\.)*"|[{}[\],:]|[^\s{}[\],:"]+/g;
 
 /** @typedef {"JSON" | "YAML" | "Text" | "Hex"} Kind */
+/** @typedef {{text: string, line?: number}} Problem why a text is not of its kind; lines count from 1 */
+
+/** The text of a value; null if it is binary. @param {string} value base64 */
+export function readableText(value) {
+  const text = toText(value);
+  return text === null || BINARY.test(text) ? null : text;
+}
 
 /** The kinds as which a value can be shown, the best first. @param {string} value base64 @returns {Promise<Kind[]>} */
 export async function kindsOf(value) {
-  const text = toText(value);
-  if (text === null || BINARY.test(text)) return ["Hex"];
-  if (/^\s*[{[]/.test(text) && !problemOf("JSON", text)) return ["JSON", "Text", "Hex"];
+  const text = readableText(value);
+  if (text === null) return ["Hex"];
+  if (/^\s*[{[]/.test(text) && !jsonError(text)) return ["JSON", "Text", "Hex"];
   const mayBeYaml = text.length < MAX_YAML && /^(---|\s*- |[^\s"'{[][^\n]*:(\s|$))/m.test(text) && text.includes("\n");
   return mayBeYaml && !(await yamlProblem(text)) ? ["YAML", "Text", "Hex"] : ["Text", "Hex"];
 }
@@ -46,7 +53,7 @@ export function parse(text, kind, before) {
   if (kind === "Hex")
     return fromBytes(Uint8Array.from(text.match(/[0-9a-f]{2}/gi) ?? [], (pair) => parseInt(pair, 16)));
   const old = toText(before) ?? "";
-  const wasCompact = kind === "JSON" && isOneLine(old) && !problemOf("JSON", text);
+  const wasCompact = kind === "JSON" && isOneLine(old) && !jsonError(text);
   return fromText(wasCompact ? compact(text, old) + old.slice(old.trimEnd().length) : withLineBreaksOf(old, text));
 }
 
@@ -77,14 +84,25 @@ export function withLineBreaksOf(before, edited) {
   return restored.join("");
 }
 
-/**
- * Why an edited text is not of its kind; empty if it is. YAML is checked by {@link yamlProblem}.
- * @param {Kind | ""} kind
- * @param {string} text
- */
-export function problemOf(kind, text) {
-  if (kind === "Hex") return /^(\s*[0-9a-f]{2})*\s*$/i.test(text) ? "" : "Write each byte as two digits from 0 to f.";
-  if (kind !== "JSON") return "";
+/** Check an edited text. @param {Kind} kind @param {string} text @returns {Promise<Problem | null>} */
+export async function problemOf(kind, text) {
+  if (kind === "YAML") return yamlProblem(text);
+  if (kind === "Hex") {
+    const line = text.split("\n").findIndex((each) => /\S/.test(each.replace(/[0-9a-f]{2}/gi, ""))) + 1;
+    return line ? { text: "Write each byte as two digits from 0 to f.", line } : null;
+  }
+  const error = kind === "JSON" && jsonError(text);
+  if (!error) return null;
+  const offset = (await import("./syntax.js")).jsonMistake(text);
+  if (offset === undefined) return { text: error };
+  return {
+    text: error.replace(/( in JSON)? at (position|line) \d.*/, ""),
+    line: text.slice(0, offset).split("\n").length,
+  };
+}
+
+/** Why a text is not JSON; empty if it is. @param {string} text */
+function jsonError(text) {
   try {
     JSON.parse(text);
     return "";
@@ -93,16 +111,15 @@ export function problemOf(kind, text) {
   }
 }
 
-/** Why a text is not YAML with a structure; empty if it is. @param {string} text */
-export async function yamlProblem(text) {
-  const { loadAll } = await import("js-yaml");
+/** Why a text is not YAML with a structure. @param {string} text @returns {Promise<Problem | null>} */
+async function yamlProblem(text) {
+  const { loadAll, YAMLException } = await import("js-yaml");
   try {
-    const documents = loadAll(text);
-    return documents.some((each) => typeof each === "object" && each)
-      ? ""
-      : "This is plain text, not a list or a mapping.";
+    const hasStructure = loadAll(text).some((each) => typeof each === "object" && each);
+    return hasStructure ? null : { text: "This is plain text, not a list or a mapping." };
   } catch (error) {
-    return messageOf(error).split("\n")[0];
+    if (error instanceof YAMLException && error.mark) return { text: error.reason, line: error.mark.line + 1 };
+    return { text: messageOf(error) };
   }
 }
 

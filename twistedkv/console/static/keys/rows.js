@@ -2,8 +2,10 @@
 import { useEffect, useRef, useState } from "preact/hooks";
 import { addressOf, keyLabel } from "../shared/bytes.js";
 import { focusOn, html } from "../shared/html.js";
+import { icon } from "../shared/icons.js";
 import { countLabel, durationLabel, sizeLabel } from "../shared/labels.js";
 import { useSecondsLeft } from "../shared/leases.js";
+import { useDraftNames } from "./drafts.js";
 import { levelOf } from "./tree.js";
 
 /** @import { Entry, EntryRow, KeyTree, MoreRow } from "./tree.js" */
@@ -28,6 +30,11 @@ export function Rows({ tree, selected, view = "keys" }) {
   const current = entries.find((row) => row.id === focused) ?? entries.find((row) => row.id === selected) ?? entries[0];
   /** @param {string} id */
   const find = (id) => list.current?.querySelector(`[data-id="${encodeURIComponent(id)}"]`);
+  const drafts = useDraftNames().map(atob);
+  /** A closed level stands for its keys. @param {EntryRow} row */
+  const hasDraft = ({ entry, isOpen }) =>
+    view === "keys" &&
+    drafts.some((name) => name === entry.name || (entry.isLevel && !isOpen && name.startsWith(entry.name)));
   const hasSelected = entries.some((row) => row.id === selected);
   useEffect(() => {
     if (hasSelected) find(selected)?.scrollIntoView({ block: "nearest" });
@@ -76,7 +83,7 @@ export function Rows({ tree, selected, view = "keys" }) {
     ${rows.map((row) => {
       if (row.kind === "entry") {
         const properties = { row, isSelected: row.id === selected, isFocusable: row === current, view };
-        return html`<${Row} key=${row.id} ...${properties} onSelect=${() => select(row)} />`;
+        return html`<${Row} key=${row.id} ...${properties} hasDraft=${hasDraft(row)} onSelect=${() => select(row)} />`;
       }
       if (row.kind === "more") return html`<${More} key=${row.id} row=${row} tree=${tree} />`;
       return html`<p key=${row.id} class=${row.kind} style=${{ "--depth": row.depth }}>${row.text}</p>`;
@@ -85,9 +92,10 @@ export function Rows({ tree, selected, view = "keys" }) {
 }
 
 /**
- * @param {{row: EntryRow, isSelected: boolean, isFocusable: boolean, view: string, onSelect: () => void}} properties
+ * @param {{row: EntryRow, isSelected: boolean, isFocusable: boolean, hasDraft: boolean, view: string,
+ *   onSelect: () => void}} properties
  */
-function Row({ row, isSelected, isFocusable, view, onSelect }) {
+function Row({ row, isSelected, isFocusable, hasDraft, view, onSelect }) {
   const { entry, parent, isOpen, depth } = row;
   const shown = keyLabel(btoa(entry.name.slice(levelOf(parent).length) || entry.name));
   const state = entry.isDeleted ? "is-deleted" : entry.changed ? "is-changed" : "";
@@ -105,7 +113,9 @@ function Row({ row, isSelected, isFocusable, view, onSelect }) {
     aria-expanded=${entry.isLevel ? isOpen : undefined}
     onClick=${onSelect}
   >
+    ${icon(entry.isLevel ? "folder" : "file")}
     <span class="name">${shown}</span>
+    ${hasDraft && html`<span class="badge warning">Unsaved</span>`}
     ${entry.isLevel ? html`<${Size} size=${entry.size} />` : entry.lease && html`<${TimeLeft} lease=${entry.lease} />`}
     ${
       entry.isLevel &&
