@@ -58,6 +58,7 @@ class TableTests(FolderCase):
         self.open_folder("f/", {"f/a": "1", "f/b": "1"})
         for name in ("f/a", "f/b"):
             self.page.get_by_label(f"Value of {name}").fill("mine")
+        expect(self.row("f/")).to_contain_text("Unsaved")
         self.put_all({"f/a": "theirs"})
         self.press("Review and save")
         expect(self.dialog().get_by_role("alert")).to_contain_text("f/a")

@@ -1,6 +1,7 @@
 // The keys of a folder as they are now. Values are edited in place, and saved together.
 import { useState } from "preact/hooks";
 import { changeIfUnchanged } from "../keys/changing.js";
+import { cellDrafts as drafts, setCellDraft, useDraftNames } from "../keys/drafts.js";
 import { TimeLeft } from "../keys/rows.js";
 import { call } from "../server/api.js";
 import { messageOf } from "../server/request.js";
@@ -25,24 +26,15 @@ const SWITCHES = [
   words.map((word) => word[0].toUpperCase() + word.slice(1)),
 ]);
 
-/**
- * Edits that are not saved, by key; `text` is null to delete it. The user may look at other keys meanwhile.
- * @type {Map<string, {text: string | null, revision: string}>}
- */
-const drafts = new Map();
-addEventListener("beforeunload", (event) => drafts.size && event.preventDefault());
-
 /** @param {{prefix: string, filter: string, rights: import("../keys/rights.js").KeyRights}} properties */
 export function Table({ prefix, filter, rights }) {
   const [sorting, setSorting] = useState({ order: /** @type {server.Order} */ ("name"), isDescending: false });
   const { table, isStale, above, below } = useTable({ prefix, filter, ...sorting });
-  const [, redraw] = useState(0);
+  useDraftNames();
   const [error, setError] = useState("");
-  const update = () => redraw((count) => count + 1);
   const edited = [...drafts.keys()].filter((name) => atob(name).startsWith(atob(prefix)));
   const discard = () => {
-    for (const name of edited) drafts.delete(name);
-    update();
+    for (const name of edited) setCellDraft(name, null);
   };
   const save = async () => {
     try {
@@ -75,7 +67,7 @@ export function Table({ prefix, filter, rights }) {
             </tr></thead>
             <tbody>${table.rows.map(({ name, left }) => {
               const key = joined(prefix, name);
-              const properties = { cell: left, time: table.times[left?.revision ?? ""], update };
+              const properties = { cell: left, time: table.times[left?.revision ?? ""] };
               return html`<${Row} key=${name} name=${key} link=${nameLink(prefix, name)} ...${properties}
                 mayChange=${rights.mayChange(key)} />`;
             })}</tbody>
@@ -98,10 +90,9 @@ export function Table({ prefix, filter, rights }) {
 const isField = (event) => event.target instanceof HTMLInputElement;
 
 /**
- * @param {{name: string, link: Markup, cell: server.Cell, time?: number, mayChange: boolean, update: () => void}}
- *   properties
+ * @param {{name: string, link: Markup, cell: server.Cell, time?: number, mayChange: boolean}} properties
  */
-function Row({ name, link, cell, time, mayChange, update }) {
+function Row({ name, link, cell, time, mayChange }) {
   const label = keyLabel(name);
   const draft = drafts.get(name);
   const stored = isWhole(cell) ? textOf(cell) : null;
@@ -110,9 +101,8 @@ function Row({ name, link, cell, time, mayChange, update }) {
   const text = draft?.text ?? stored ?? "";
   /** @param {string | null | undefined} wanted undefined for what is stored */
   const edit = (wanted) => {
-    if (wanted === undefined || (wanted !== null && wanted === stored)) drafts.delete(name);
-    else drafts.set(name, { text: wanted, revision: draft?.revision ?? cell.revision });
-    update();
+    const isBack = wanted === undefined || (wanted !== null && wanted === stored);
+    setCellDraft(name, isBack ? null : { text: wanted, revision: draft?.revision ?? cell.revision });
   };
   const words = SWITCHES.find((each) => each.includes(text));
   const value =

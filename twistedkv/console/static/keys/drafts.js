@@ -2,13 +2,16 @@
 import { useLayoutEffect, useState } from "preact/hooks";
 
 /** @typedef {{base: etcd.KeyValue, kind: import("./format.js").Kind, text: string}} Draft */
+/** @typedef {{text: string | null, revision: string}} CellDraft */
 
 /** @type {Map<string, Draft>} by the name of the key, as base64 */
 const drafts = new Map();
+/** Edits in a folder's table; `text` is null to delete the key. @type {Map<string, CellDraft>} */
+export const cellDrafts = new Map();
 /** @type {Set<() => void>} */
 const listeners = new Set();
 
-addEventListener("beforeunload", (event) => drafts.size && event.preventDefault());
+addEventListener("beforeunload", (event) => drafts.size + cellDrafts.size && event.preventDefault());
 
 /** @param {string} name base64 */
 export const draftOf = (name) => drafts.get(name);
@@ -21,7 +24,14 @@ export function setDraft(name, draft) {
   if (drafts.size !== count) for (const listener of listeners) listener();
 }
 
-/** The names of the keys that have a draft, as base64, kept up to date. */
+/** The same for a table. @param {string} name base64 @param {CellDraft | null} draft */
+export function setCellDraft(name, draft) {
+  if (draft) cellDrafts.set(name, draft);
+  else cellDrafts.delete(name);
+  for (const listener of listeners) listener();
+}
+
+/** The keys that have a draft in the editor, as base64. Draws the component again when any draft comes or goes. */
 export function useDraftNames() {
   const [, redraw] = useState(0);
   useLayoutEffect(() => {

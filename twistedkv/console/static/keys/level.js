@@ -13,6 +13,7 @@ import { html, withValue } from "../shared/html.js";
 import { emptyState, icon } from "../shared/icons.js";
 import { countLabel, sizeLabel } from "../shared/labels.js";
 import { loadStyles } from "../shared/styles.js";
+import { Breadcrumb } from "./breadcrumb.js";
 import { KeyContent } from "./detail.js";
 import { copyKeys, createKey, deleteLevel } from "./operations.js";
 import { levelOf } from "./tree.js";
@@ -90,7 +91,7 @@ export function LevelDetail({ name, rights }) {
     return otherPrefix === name ? emptyState("columns", "Type the name of another folder.") : beside(otherPrefix, 0);
   };
   return html`
-    <h1>${keyLabel(name) || "All keys"}</h1>
+    ${name ? html`<${Breadcrumb} name=${name} />` : html`<h1>All keys</h1>`}
     ${error && !size && html`<p class="error" role="alert">${error}</p>`}
     <div class="toolbar about">
       <span>${size && `${countLabel(size.count, "key")}, ${bytes}`}</span>

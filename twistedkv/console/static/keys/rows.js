@@ -5,8 +5,8 @@ import { focusOn, html } from "../shared/html.js";
 import { icon } from "../shared/icons.js";
 import { countLabel, durationLabel, sizeLabel } from "../shared/labels.js";
 import { useSecondsLeft } from "../shared/leases.js";
+import { cellDrafts, useDraftNames } from "./drafts.js";
 import { Match } from "./search.js";
-import { useDraftNames } from "./drafts.js";
 import { levelOf } from "./tree.js";
 
 /** @import { Entry, EntryRow, KeyTree, MoreRow } from "./tree.js" */
@@ -31,7 +31,7 @@ export function Rows({ tree, selected, view = "keys" }) {
   const current = entries.find((row) => row.id === focused) ?? entries.find((row) => row.id === selected) ?? entries[0];
   /** @param {string} id */
   const find = (id) => list.current?.querySelector(`[data-id="${encodeURIComponent(id)}"]`);
-  const drafts = useDraftNames().map(atob);
+  const drafts = [...useDraftNames(), ...cellDrafts.keys()].map(atob);
   /** A closed level stands for its keys. @param {EntryRow} row */
   const hasDraft = ({ entry, isOpen }) =>
     view === "keys" &&
