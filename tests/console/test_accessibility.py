@@ -19,6 +19,7 @@ VIEWS: Final = {  # and a text that is there when the view is complete
     "keys/config/a-long-name/that-needs-more-than-one-line/on-a-narrow-screen": "8080",
     "keys/config/": "1 key",
     "changes": "created",
+    "services": "service register",
     "cluster": "Raft index",
     "coordination": "Leases",
     "users": "Roles",

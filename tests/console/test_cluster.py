@@ -38,6 +38,7 @@ class ClusterTests(BrowserCase):
         down.kill9()
         expect(summary).to_contain_text("2 of 3 voting members respond")
         expect(self.card(down.name)).to_contain_text("down")
+        expect(self.page.locator(".health")).to_have_text("degraded")
         self.card(self.server.name).get_by_role("button", name="Remove").click()
         self.confirm("Remove")
         expect(self.dialog().get_by_role("alert")).to_contain_text(f"these members do not respond: {down.name}")
@@ -47,6 +48,7 @@ class ClusterTests(BrowserCase):
         expect(summary).to_contain_text("No quorum: 1 of 3 voting members respond")
         self.page.get_by_role("link", name="Keys").click()
         expect(self.page.get_by_role("tree")).to_contain_text("has no quorum")
+        expect(self.page.locator(".health")).to_have_text("no quorum")
         expect(self.page.get_by_role("alert")).to_contain_text("has no quorum")
 
     def test_new_member(self) -> None:
@@ -111,6 +113,7 @@ class ClusterTests(BrowserCase):
         while self.kv.call(PutRequest(key=b"key", value=bytes(500_000))).code == 0:
             pass  # until the quota is exceeded
         expect(self.page.locator(".summary")).to_contain_text("NOSPACE")
+        expect(self.page.locator(".health")).to_have_text("alarm")
         self.press("Disarm")
         self.confirm("Disarm")
         expect(self.page.locator(".summary")).to_contain_text("The cluster works")

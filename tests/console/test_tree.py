@@ -31,7 +31,7 @@ class TreeTests(SharedServerCase):
         expect(self.page.locator(".value")).to_have_text("<script>x()</script>")
         expect(self.row("port")).to_be_visible()
         self.page.get_by_role("link", name="Keys", exact=True).click()
-        expect(self.page.get_by_text("Select a key to see its value")).to_be_visible()
+        expect(self.page.get_by_text("Go back in time")).to_be_visible()
 
     def test_keyboard(self) -> None:
         """The tree is used with the arrow keys, and the search with a slash. Shortcuts work on a radio button, too."""

@@ -23,6 +23,19 @@ class Etcd35Tests(BrowserCase):
     def show(self, view: str) -> None:
         self.page.get_by_role("link", name=view, exact=True).click()
 
+    def test_first_page_and_services(self) -> None:
+        """Revisions stand in for the times of changes, and for the ages of instances."""
+        self.start_server(kind=self.kind)
+        self.put("services/web/a", "a.example:80")
+        self.grant(0x30, ["services/web/b"], "b.example:80")
+        self.call(pb.LeaseRevokeRequest(ID=0x30), *[pb.PutRequest(key=b"other")] * 20)
+        page = self.open_console()
+        expect(page.locator(".health")).to_have_text("healthy")
+        expect(page.locator(".latest li").first).to_contain_text("revision 24")
+        self.show("Services")
+        expect(page.locator(".service tbody tr")).to_contain_text(["revision 2"])
+        expect(page.locator(".lately li")).to_contain_text(["went web b.example:80 revision 4", "came", "came"])
+
     def test_keys(self) -> None:
         """Keys are listed with their leases, edited, renamed and found. etcd records no times of revisions or locks."""
         self.start_server(kind=self.kind)

@@ -1,14 +1,13 @@
-"""Samples the status and the metrics of all members, while a page shows them."""
+"""Samples the status and the metrics of all members: often while a page shows them, and otherwise seldom."""
 
 from __future__ import annotations
 
 import math
-from collections import deque
-from collections.abc import AsyncGenerator, Iterable, Mapping, Sequence
+from collections.abc import AsyncGenerator, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import astuple, dataclass
 from functools import lru_cache
-from itertools import count
+from itertools import count, groupby
 from typing import Final, NamedTuple
 
 from cryptography import x509
@@ -16,19 +15,25 @@ from twisted.internet.defer import CancelledError, Deferred, succeed
 from twisted.internet.task import deferLater
 
 from twistedkv.admin.facts import CERTIFICATE_ENDS, MemberFacts, ask_members, count_votes
-from twistedkv.admin.probe import Metrics
-from twistedkv.admin.servers import ALARM, ask_all
+from twistedkv.admin.probe import Metrics, probe, standby_state
+from twistedkv.admin.servers import ALARM, ask_all, get_status
 from twistedkv.client import methods
-from twistedkv.client.transport.channel import Channel
+from twistedkv.client.transport.channel import SERVER_FAILED, Channel
 from twistedkv.client.transport.endpoints import Endpoint
+from twistedkv.console.health import Health, alarms_of, health_of
 from twistedkv.errors import KVError
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.server.waiters import DeferredGroup
 
-INTERVAL_S: Final = 2.0
-KEPT_S: Final = 600.0
+INTERVAL_S: Final = 2.0  # while a page shows the plots
+IDLE_INTERVAL_S: Final = 30.0
+FRESH_S: Final = 4.0  # for so long, all pages get the same answer about the health
+MAX_ROUNDS: Final = 360  # that are kept; then the old ones are merged
 TIMEOUT_S: Final = 3.0  # for a member that hangs, while the page needs the state of the others
 
+_RECENT_ROUNDS: Final = 150  # are never merged
+_OLD_ROUNDS: Final = 120  # at most, after merging
+_STANDBY_TIMEOUT_S: Final = 1.0
 _HANDLED: Final = "grpc_server_handled_total"
 _NOT_COUNTED: Final = ("etcdserverpb.Maintenance", "etcdserverpb.Cluster")  # services that the monitor itself calls
 _SYNCS: Final = "etcd_disk_wal_fsync_duration_seconds"
@@ -74,12 +79,47 @@ class Sample:
         elapsed_s = now.time_s - before.time_s
         requests, events = _growth(before.requests, now.requests), _growth(before.events, now.events)
         syncs, sync_s = _growth(before.syncs, now.syncs), _growth(before.sync_s, now.sync_s)
-        return cls(
+        return cls.rounded(
             None if requests is None else requests / elapsed_s,
             latency_ms,
             sync_s * 1000 / syncs if syncs and sync_s is not None else None,
             None if events is None else events / elapsed_s,
         )
+
+    @classmethod
+    def rounded(cls, *values: float | None) -> Sample:
+        """A sample with three digits for each value, which keeps its JSON short."""
+        return cls(*(None if each is None else float(f"{each:.3g}") for each in values))
+
+
+class Round(NamedTuple):
+    """The samples of all members, by their IDs, for the ``span`` of seconds that ends at ``time``."""
+
+    time: float
+    span: float
+    members: Mapping[str, Sample]
+
+
+def thin_out(rounds: Sequence[Round]) -> list[Round]:
+    """Replace all but the latest rounds by their means over periods of equal length."""
+    old, recent = rounds[:-_RECENT_ROUNDS], rounds[-_RECENT_ROUNDS:]
+    # With powers of two, a period consists of whole periods of the last time.
+    period_s = 2 ** math.ceil(math.log2(max(1, (old[-1].time - old[0].time) / (_OLD_ROUNDS - 1))))
+    return [*(_merged(list(some)) for _, some in groupby(old, lambda each: each.time // period_s)), *recent]
+
+
+def _merged(rounds: Sequence[Round]) -> Round:
+    members = {}
+    for member in {member for each in rounds for member in each.members}:
+        spans = [each.span for each in rounds if member in each.members]
+        columns = zip(*(astuple(each.members[member]) for each in rounds if member in each.members), strict=True)
+        members[member] = Sample.rounded(*(_mean(values, spans) for values in columns))
+    return Round(rounds[-1].time, rounds[-1].time - rounds[0].time + rounds[0].span, members)
+
+
+def _mean(values: Iterable[float | None], weights: Iterable[float]) -> float | None:
+    known = [(value, weight) for value, weight in zip(values, weights, strict=True) if value is not None]
+    return sum(value * weight for value, weight in known) / sum(weight for _, weight in known) if known else None
 
 
 def _growth(before: float | None, now: float | None) -> float | None:
@@ -90,51 +130,88 @@ def _growth(before: float | None, now: float | None) -> float | None:
 
 
 class ClusterMonitor:
-    """Samples all members every two seconds while there is a follower, and keeps the samples of ten minutes."""
+    """Samples all members, and keeps a bounded number of samples that cover the time since the first one.
+
+    Attributes:
+        is_wanted: returns whether to go on sampling while no page asks for anything.
+    """
 
     def __init__(self, channel: Channel) -> None:
+        self.is_wanted: Callable[[], bool] = lambda: False
         self._channel = channel
         self._followers = 0
         self._is_running = False
-        self._pause: Deferred[None] = succeed(None)  # between two samples
-        self._waiting = DeferredGroup[None]()  # for the next samples
+        self._is_signed_out = False  # the cluster refuses the user; each attempt would appear in its audit log
+        self._is_refused = False  # the same for some members
+        self._pause: Deferred[None] = succeed(None)  # between two rounds
+        self._waiting = DeferredGroup[None]()  # for the next round
         self._connections: dict[Endpoint, Channel] = {}  # for measuring the latency
         self._counters: dict[int, Counters] = {}
-        self._samples: deque[tuple[float, Mapping[str, Sample]]] = deque()  # by time and member ID
+        self._rounds: list[Round] = []
         self._numbers: Mapping[int, int] = {}  # see number_members
+        self._names: Sequence[str] = ()
         self._state: dict[str, object] = {}
 
+    def sample(self) -> None:
+        """Take samples for as long as they are wanted, and as often."""
+        if self._is_running:
+            self._pause.cancel()  # its length is computed again
+        else:
+            self._is_running = True
+            Deferred.fromCoroutine(self._run()).addErrback(self._waiting.fire)
+
+    def stop(self) -> None:
+        """End the sampling, because the session has ended."""
+        self.is_wanted = lambda: False
+        self._pause.cancel()
+
+    async def health(self) -> dict[str, object]:
+        """The ``state`` and ``text`` of the health, and the names of the ``members``."""
+        if self._age_s() >= FRESH_S:
+            await self._next_round()
+        return {"health": self._state["health"], "members": self._names}
+
     async def follow(self) -> AsyncGenerator[object, None]:
-        """Yield the state of the cluster with all samples, and then every two seconds with the new one."""
+        """Yield the state of the cluster every two seconds, with the new ``samples``, or with all if ``isComplete``."""
         self._followers += 1
-        last_s = -math.inf
+        rounds: list[Round] | None = None
+        sent = 0
         try:
+            if self._age_s() >= INTERVAL_S or self._is_refused:
+                await self._next_round()
             while True:
-                if not self._is_running:  # this is the first follower, or sampling has failed while nobody waited
-                    self._is_running = True
-                    Deferred.fromCoroutine(self._run()).addErrback(self._waiting.fire)
-                samples = [{"time": time_s, "members": members} for time_s, members in self._samples if time_s > last_s]
-                if samples:
-                    last_s = self._samples[-1][0]
-                    yield self._state | {"samples": samples}
-                    continue
-                await self._waiting.add()
+                if rounds is not self._rounds:  # they have been thinned out
+                    rounds, sent = self._rounds, 0
+                if new := [each._asdict() for each in rounds[sent:]]:
+                    is_complete, sent = not sent, len(rounds)
+                    yield self._state | {"samples": new, "isComplete": is_complete}
+                else:
+                    await self._next_round()
         finally:
             self._followers -= 1
-            if not self._followers:
-                self._pause.cancel()
+            self._pause.cancel()
+
+    def _age_s(self) -> float:
+        return self._channel.reactor.seconds() - self._rounds[-1].time if self._rounds else math.inf
+
+    def _next_round(self) -> Deferred[None]:
+        waiting = self._waiting.add()
+        self.sample()
+        return waiting
 
     async def _run(self) -> None:
-        """Take samples until the last follower has left."""
         clock = self._channel.reactor
+        began_s = -math.inf
         try:
-            while self._followers:
-                next_s = clock.seconds() + INTERVAL_S
-                await self._take_samples()
-                if self._followers:
-                    self._pause = deferLater(clock, max(0, next_s - clock.seconds()))
+            while (is_watched := self._followers or self._waiting) or (self.is_wanted() and not self._is_signed_out):
+                left_s = began_s + (INTERVAL_S if is_watched else IDLE_INTERVAL_S) - clock.seconds()
+                if left_s > 0:
+                    self._pause = deferLater(clock, left_s)
                     with suppress(CancelledError):
                         await self._pause
+                else:
+                    began_s = clock.seconds()
+                    await self._take_samples()
         finally:
             self._is_running = False
             connections, self._connections = self._connections, {}
@@ -143,19 +220,25 @@ class ClusterMonitor:
 
     async def _take_samples(self) -> None:
         samples = await self._ask()
-        now_s = self._channel.reactor.seconds()
-        self._samples.append((now_s, samples))
-        while self._samples[0][0] < now_s - KEPT_S:
-            self._samples.popleft()
+        span_s = min(max(self._age_s(), 0.1), 2 * IDLE_INTERVAL_S)  # a longer time is a gap
+        self._rounds.append(Round(self._channel.reactor.seconds(), round(span_s, 1), samples))
+        if len(self._rounds) > MAX_ROUNDS:
+            self._rounds = thin_out(self._rounds)
         self._waiting.fire(None)
 
     async def _ask(self) -> Mapping[str, Sample]:
         """Ask all members, and update the state. Returns the new samples by member ID."""
         try:
-            members = await ask_members(self._channel, TIMEOUT_S)
+            if self._is_refused and not self._followers:
+                members = await _ask_quietly(self._channel)
+            else:
+                members = await ask_members(self._channel, TIMEOUT_S)
+                self._is_refused = any(each.refuses for each in members)
         except KVError as error:
-            self._state = self._state | {"error": error.text}
+            self._is_signed_out = error.code not in SERVER_FAILED
+            self._state = self._state | {"health": Health("unreachable", error.text)._asdict()}
             return {}
+        self._is_signed_out = False
         now_s = self._channel.reactor.seconds()
         endpoints = [
             each.endpoints[0]
@@ -171,13 +254,15 @@ class ClusterMonitor:
                 before = self._counters.get(each.member_id)
                 latency_ms = latencies.get(each.endpoints[0])
                 samples[f"{each.member_id:x}"] = (
-                    Sample(latency_ms=latency_ms)
+                    Sample.rounded(None, latency_ms)
                     if before is None
                     else Sample.between(before, counters[each.member_id], latency_ms)
                 )
         self._counters = counters
         self._numbers = number_members(members, self._numbers)
-        self._state = describe_cluster(members, self._numbers)
+        self._names = sorted(each.name for each in members)
+        standbys = await _find_standbys(self._channel, members)
+        self._state = describe_cluster(members, self._numbers) | {"standbys": standbys}
         return samples
 
     async def _measure_latency(self, server: Channel) -> float:
@@ -194,6 +279,43 @@ class ClusterMonitor:
         await connection.unary(methods.MEMBER_LIST, pb.MemberListRequest(linearizable=True))
         elapsed_s: float = connection.reactor.seconds() - began_s
         return elapsed_s * 1000
+
+
+async def _ask_quietly(channel: Channel) -> Sequence[MemberFacts]:
+    """The members, without calls that they would refuse: all but one only show by their metrics that they are up."""
+    listed = (await channel.unary(methods.MEMBER_LIST, pb.MemberListRequest())).members
+    own = None
+    with suppress(KVError):
+        own = await get_status(channel)
+    urls = {each.ID: [Endpoint.parse(url) for url in each.clientURLs] for each in listed}
+    if own is not None:
+        urls[own.header.member_id] = list(channel.endpoints)
+    asked = [url for each in urls.values() for url in each]
+    probes = dict((await ask_all(channel, asked, probe, patient=False, timeout_s=TIMEOUT_S))[0])
+    members = []
+    for each in listed:
+        status = own if own is not None and own.header.member_id == each.ID else None
+        found = next((probes[url] for url in urls[each.ID] if url in probes), None)
+        known = (each.name or f"{each.ID:x}", each.ID, each.isLearner, each.peerURLs, urls[each.ID])
+        members.append(MemberFacts(*known, status=status, refuses=status is None and found is not None, probe=found))
+    return members
+
+
+async def _find_standbys(channel: Channel, members: Sequence[MemberFacts]) -> Sequence[object]:
+    """The standbys among the user's endpoints, with what each is doing. The cluster itself does not know them."""
+
+    async def ask(server: Channel) -> str:
+        try:
+            await server.unary(methods.MEMBER_LIST, pb.MemberListRequest())
+        except KVError as error:
+            return await standby_state(server, error)
+        return ""
+
+    known = {each.endpoints[0] for each in members if each.status is not None}
+    known |= {url for each in members if each.refuses for url in each.endpoints}
+    others = [each for each in channel.endpoints if each not in known] if len(channel.endpoints) > 1 else []
+    states, _ = await ask_all(channel, others, ask, patient=False, timeout_s=_STANDBY_TIMEOUT_S)
+    return [{"url": endpoint.text, "state": state} for endpoint, state in states if state]
 
 
 def number_members(members: Iterable[MemberFacts], before: Mapping[int, int]) -> Mapping[int, int]:
@@ -216,22 +338,15 @@ def describe_cluster(members: Sequence[MemberFacts], numbers: Mapping[int, int])
     """
     voters, up, quorum = count_votes(members)
     newest = max((each.status.raftIndex for each in members if each.status is not None), default=0)
-    errors = [error for each in members if each.status is not None for error in each.status.errors]
     return {
-        "error": "",
+        "health": health_of(members)._asdict(),
         "votes": {"voters": voters, "up": up, "quorum": quorum},
-        "alarms": _alarms_of(errors),
+        "alarms": [{"member": member, "alarm": alarm} for member, alarm in alarms_of(members)],
         "members": [
             {"number": numbers[each.member_id], **_describe_member(each, newest)}
             for each in sorted(members, key=lambda each: each.name)
         ],
     }
-
-
-def _alarms_of(errors: Iterable[str]) -> Sequence[object]:
-    """The alarms that members report with their status. To ask for them would add an entry to the log each time."""
-    found = {(f"{int(alarm[1]):x}", alarm[2]) for error in errors for alarm in ALARM.finditer(error)}
-    return [{"member": member, "alarm": alarm} for member, alarm in sorted(found)]
 
 
 def _describe_member(member: MemberFacts, newest: int) -> dict[str, object]:
@@ -263,6 +378,19 @@ def _describe_member(member: MemberFacts, newest: int) -> dict[str, object]:
         "errors": [each for each in status.errors if not ALARM.search(each)],
         "certificateEnd": min(ends, default=None) if certificate is None else _end_of(certificate),
         "metricsError": member.probe_error,
+        "protection": _describe_protection(member.metrics) if member.release.startswith("twistedkv") else None,
+    }
+
+
+def _describe_protection(metrics: Metrics) -> dict[str, object]:
+    """What the metrics of twistedkv say about backups, encryption and the renewal of certificates."""
+    return {
+        "backupEvery": metrics.get("twistedkv_backup_interval_seconds", 0),
+        "backupTime": metrics.get("twistedkv_backup_last_success_timestamp_seconds", 0),
+        "backupBytes": metrics.get("twistedkv_backup_last_size_bytes", 0),
+        "changesWaiting": metrics.get("twistedkv_backup_changes_waiting_seconds", None),
+        "isEncrypted": bool(metrics.get("twistedkv_encryption_enabled", 0)),
+        "renews": bool(metrics.get("twistedkv_certificate_renewal_enabled", 0)),
     }
 
 

@@ -43,7 +43,7 @@ class ConsoleServer:
         self.url = ""
 
     def start(self, port: int) -> None:
-        """Listen on ``port``, or on a free port if it is 0.
+        """Listen on ``port``, or on a free port if it is 0, and begin to sample the members.
 
         Raises:
             twisted.internet.error.CannotListenError: the port is in use.
@@ -51,6 +51,8 @@ class ConsoleServer:
         address: Any = self._http.listen(LOOPBACK, port, None).getHost()
         self.port = address.port
         self.url = self._invite(once=False)
+        self._session.monitor.is_wanted = lambda: True
+        self._session.monitor.sample()
 
     def url_for_browser(self) -> str:
         """An address that works once. Other users of this machine can see the command line that starts a browser."""
@@ -61,4 +63,5 @@ class ConsoleServer:
 
     def stop(self) -> Deferred[None]:
         """Close the port and all connections."""
+        self._session.monitor.stop()
         return self._http.stop()

@@ -6,6 +6,7 @@ import secrets
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from enum import Enum
+from itertools import islice
 from typing import Final, Protocol
 
 from twisted.internet.defer import Deferred
@@ -18,6 +19,7 @@ from twistedkv.errors import AuthFailedError, Code, KVError, RPCError, UserEmpty
 from twistedkv.protocols.rpc import Peer
 
 MAX_SESSIONS: Final = 1000  # beyond that, the least recently used session ends
+MAX_SAMPLING: Final = 3  # the most recently used sessions, which sample the members while their pages are closed
 MAX_IDLE_S: Final = 12 * 3600.0  # of browsers that have signed in with a password or certificate
 
 
@@ -45,7 +47,8 @@ class Session:
         is_certified: whether the browser's certificate names the user. Only the server of the page can check that, so
             other members do not know the user.
         is_valid: returns false for a browser that has to sign in again.
-        monitor: samples the members while a page shows them.
+        name: what the user calls the cluster; empty if it has no name.
+        monitor: samples the members as this user, so sessions do not share their samples.
         snapshots: sends snapshots to browsers.
     """
 
@@ -55,6 +58,7 @@ class Session:
     has_password: bool = False
     is_certified: bool = False
     is_valid: Callable[[Peer], bool] = lambda browser: True
+    name: str = ""
     has_ended: bool = field(default=False, init=False)
     monitor: ClusterMonitor = field(init=False)
     snapshots: SnapshotDownloads = field(init=False)
@@ -148,7 +152,14 @@ class Sessions:
         secret = secrets.token_urlsafe()
         self._by_secret[secret] = session
         self._used_s[secret] = self._clock.seconds()
+        if session not in self._by_token.values():  # which lasts as long as its console
+            session.monitor.is_wanted = lambda: self._is_recent(session)
         return secret
+
+    def _is_recent(self, session: Session) -> bool:
+        """Whether a session is one of the few that were used last, and has not ended."""
+        latest = islice(reversed(self._by_secret.items()), MAX_SAMPLING)
+        return not session.has_ended and any(each is session and not self._is_idle(secret) for secret, each in latest)
 
     def __contains__(self, secret: str) -> bool:
         """Whether a cookie is known. Unlike :meth:`find`, this does not check whether its session is still valid."""
@@ -175,4 +186,10 @@ class Sessions:
         if session is not None:
             del self._used_s[secret]
             if session not in (*self._by_secret.values(), *self._by_token.values()):
+                session.monitor.stop()
                 Deferred.fromCoroutine(session.channel.close())
+
+    def end_all(self) -> None:
+        """End all sessions, because their server stops."""
+        for secret in list(self._by_secret):
+            self.end(secret)

@@ -11,7 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.endpoints import ConnectError, Endpoint
 from twistedkv.console.attempts import MAX_ADDRESSES, MAX_FAILURES, PERIOD_S, AttemptLimiter
-from twistedkv.console.sessions import MAX_IDLE_S, MAX_SESSIONS, Session, Sessions
+from twistedkv.console.sessions import MAX_IDLE_S, MAX_SAMPLING, MAX_SESSIONS, Session, Sessions
 from twistedkv.errors import RPCError
 from twistedkv.pb.methods import MEMBER_LIST
 from twistedkv.pb.rpc_pb2 import MemberListRequest
@@ -68,6 +68,17 @@ class SessionTests(SynchronousTestCase):
         self.sessions.add(self.new_session())
         self.failureResultOf(self.call(sessions[0]), RPCError)  # the channel is closed
         self.failureResultOf(self.call(sessions[1]), ConnectError)
+
+    def test_sampling(self) -> None:
+        """Only the sessions that were used last sample the members by themselves, until they end."""
+        sessions = [self.new_session() for _ in range(MAX_SAMPLING + 1)]
+        secrets = [self.sessions.add(each) for each in sessions]
+        self.sessions.find(secrets[0], BROWSER)
+        self.assertEqual([each.monitor.is_wanted() for each in sessions[:3]], [True, False, True])
+        self.sessions.end(secrets[0])
+        self.assertEqual([each.monitor.is_wanted() for each in sessions[:3]], [False, True, True])
+        self.clock.advance(MAX_IDLE_S + 1)
+        self.assertFalse(any(each.monitor.is_wanted() for each in sessions))
 
     def test_limit(self) -> None:
         """With too many sessions, the one that was not used for the longest time ends."""

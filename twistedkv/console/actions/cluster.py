@@ -31,6 +31,11 @@ def follow_cluster(session: Session, parameters: Mapping[str, Any]) -> AsyncGene
     return session.monitor.follow()
 
 
+async def read_health(session: Session, parameters: Mapping[str, Any]) -> object:
+    """The health of the cluster. Pages ask again and again, because a stream would take one of their connections."""
+    return await session.monitor.health()
+
+
 async def describe_rights(session: Session, parameters: Mapping[str, Any]) -> object:
     """Whether the user may change the cluster, and the ID of the only member that knows the user, if there is one."""
     if not await has_root_role(session):

@@ -12,12 +12,15 @@ from typing import Any, Final
 
 import twistedkv
 from twistedkv.console.actions import changes, cluster, coordination, copying, history, levels, search, users, v2
+from twistedkv.console.actions.latest import read_latest
+from twistedkv.console.actions.services import read_service_changes, read_services
 from twistedkv.console.sessions import Session
 
 
 async def describe_session(session: Session, parameters: Mapping[str, Any]) -> object:
     """What the page has to know about its session."""
     return {
+        "name": session.name,
         "user": session.user,
         "hasPassword": session.has_password,
         "isReadOnly": session.is_read_only,
@@ -36,7 +39,9 @@ ACTIONS: Final[Mapping[str, Action]] = {
     "check-cluster": cluster.check_cluster,
     "compare-members": cluster.compare_members,
     "has-v2-keys": v2.has_v2_keys,
+    "health": cluster.read_health,
     "holding": coordination.find_start,
+    "latest": read_latest,
     "leases": coordination.read_leases,
     "leases-left": coordination.read_times_left,
     "level": levels.open_level,
@@ -45,6 +50,8 @@ ACTIONS: Final[Mapping[str, Action]] = {
     "queues": coordination.read_queues,
     "remove-member": cluster.remove_member,
     "rights": cluster.describe_rights,
+    "service-changes": read_service_changes,
+    "services": read_services,
     "session": describe_session,
     "times": history.read_times,
     "users": users.list_users,

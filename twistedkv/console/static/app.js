@@ -1,22 +1,25 @@
 // The frame of the page: tabs, the current view, colours, and help for the keyboard.
 import { render } from "preact";
 import { useEffect, useState } from "preact/hooks";
+import { HealthBadge } from "./cluster/health.js";
 import { ask } from "./server/api.js";
 import { messageOf, NO_RESPONSE } from "./server/request.js";
 import { setSession } from "./server/session.js";
 import { useAnswer } from "./shared/answers.js";
 import { inform } from "./shared/dialogs.js";
 import { html } from "./shared/html.js";
+import { icon } from "./shared/icons.js";
 import { listShortcuts, useShortcut } from "./shared/shortcuts.js";
 
 // A view's module exports `View`, which gets `path`: what follows the view's name in the address.
 const VIEWS = [
-  { name: "keys", title: "Keys", load: () => import("./keys/view.js") },
-  { name: "changes", title: "Changes", load: () => import("./changes/view.js") },
-  { name: "cluster", title: "Cluster", load: () => import("./cluster/view.js") },
-  { name: "coordination", title: "Leases & locks", load: () => import("./coordination/view.js") },
-  { name: "users", title: "Users", load: () => import("./users/view.js") },
-  { name: "v2", title: "v2 keys", load: () => import("./v2/view.js"), isOptional: true },
+  { name: "keys", title: "Keys", icon: icon("key"), load: () => import("./keys/view.js") },
+  { name: "changes", title: "Changes", icon: icon("pulse"), load: () => import("./changes/view.js") },
+  { name: "services", title: "Services", icon: icon("services"), load: () => import("./services/view.js") },
+  { name: "cluster", title: "Cluster", icon: icon("server"), load: () => import("./cluster/view.js") },
+  { name: "coordination", title: "Leases & locks", icon: icon("lock"), load: () => import("./coordination/view.js") },
+  { name: "users", title: "Users", icon: icon("user"), load: () => import("./users/view.js") },
+  { name: "v2", title: "v2 keys", icon: icon("archive"), load: () => import("./v2/view.js"), isOptional: true },
 ];
 
 /** The view and the rest of the address, which is "#/keys/…". */
@@ -58,6 +61,16 @@ async function signOut() {
   location.reload();
 }
 
+/**
+ * @param {import("./shared/icons.js").IconName} name
+ * @param {string} label @param {() => void} act @param {string} [text] beside the icon, if there is room
+ */
+function headerButton(name, label, act, text) {
+  return html`<button class="tool quiet only-icon" onClick=${act} title=${label} aria-label=${label}>
+    ${icon(name)}${text && html`<span>${text}</span>`}
+  </button>`;
+}
+
 /** Replaces a view whose files cannot be loaded. Browsers may not request those again until the page is reloaded. */
 function Unavailable() {
   return html`<div class="card">
@@ -78,22 +91,25 @@ function App({ session }) {
   lastPaths[name] = path;
   useShortcut("?", "Show this list", showHelp);
   useEffect(() => {
-    document.title = `${view.title} · ${session.servers[0]}`;
+    document.title = `${view.title} · ${session.name || session.servers[0]}`;
   }, [view]);
   const tabs = VIEWS.filter((each) => !each.isOptional || hasV2Keys || each === view).map((each) => {
     const lastPath = each === view ? "" : lastPaths[each.name]; // the tab of the current view leads to its beginning
     const address = `#/${each.name}${lastPath ? `/${lastPath}` : ""}`;
-    return html`<a href=${address} aria-current=${each === view ? "page" : undefined}>${each.title}</a>`;
+    return html`<a href=${address} aria-current=${each === view ? "page" : undefined}>
+      ${each.icon}${each.title}
+    </a>`;
   });
+  const servers = session.servers.join(", ");
   return html`
     <header>
-      <a class="brand" href="#/"><img src="icon.svg" alt="" width="24" height="24" />twistedkv</a>
+      <a class="brand" href="#/"><img src="icon.svg" alt="" width="24" height="24" /><span>twistedkv</span></a>
       <nav aria-label="Views">${tabs}</nav>
-      ${session.hasPassword && html`<button class="quiet" onClick=${signOut}>Sign out ${session.user}</button>`}
-      <span class="server">${session.servers.join(", ")}</span>
-      <button class="quiet" onClick=${switchTheme} title="Switch between light and dark"
-        aria-label="Switch between light and dark">◐</button>
-      <button class="quiet" onClick=${showHelp} title="Keyboard shortcuts" aria-label="Keyboard shortcuts">?</button>
+      <span class="server" title=${servers}>${session.name || servers}</span>
+      <${HealthBadge} />
+      ${session.hasPassword && headerButton("leave", `Sign out ${session.user}`, signOut, session.user)}
+      ${headerButton("moon", "Switch between light and dark", switchTheme)}
+      ${headerButton("help", "Keyboard shortcuts", showHelp)}
     </header>
     <main>
       <h1 class="visually-hidden">${view.title}</h1>

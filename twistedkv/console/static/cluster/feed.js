@@ -2,8 +2,8 @@
 import { useEffect, useState } from "preact/hooks";
 import { follow } from "../server/api.js";
 import { messageOf } from "../server/request.js";
+import { showHealth } from "./health.js";
 
-const KEPT_S = 600;
 const RETRY_MS = 2000;
 
 /**
@@ -15,12 +15,11 @@ const RETRY_MS = 2000;
 async function followCluster(signal, show) {
   while (!signal.aborted) {
     /** @type {server.Sample[]} */
-    let samples = []; // the first answer has all that the server has kept
+    let samples = [];
     try {
       for await (const state of follow("cluster", {}, signal)) {
-        samples = [...samples, ...state.samples];
-        const start = samples[samples.length - 1].time - KEPT_S;
-        samples = samples.slice(samples.findIndex((sample) => sample.time >= start));
+        samples = state.isComplete ? state.samples : [...samples, ...state.samples]; // the server bounds their number
+        showHealth(state.health);
         show((before) => ({ ...before, ...state, samples, problem: "" }));
       }
     } catch (error) {

@@ -2,6 +2,7 @@
 import { useEffect, useRef, useState } from "preact/hooks";
 import { ask } from "../server/api.js";
 import { html } from "../shared/html.js";
+import { icon } from "../shared/icons.js";
 
 const LABELS = { problem: "Problem", warning: "Warning", ok: "OK" };
 const ORDER = Object.keys(LABELS);
@@ -46,7 +47,7 @@ export function Findings({ cause, canCompare }) {
   const found = [...checks.found, ...comparison.found];
   found.sort((one, other) => ORDER.indexOf(one.level) - ORDER.indexOf(other.level));
   return html`<section aria-labelledby="findings-title">
-    <h2 id="findings-title">Findings</h2>
+    <h2 id="findings-title">${icon("search")}Findings</h2>
     ${found.some((each) => each.advice) && html`<p class="muted">Run the commands below with <code>tkv</code>.</p>`}
     ${[checks, comparison].map(({ error }) => error && html`<p class="error" role="alert">${error}</p>`)}
     <ul class="findings" aria-busy=${checks.busy || comparison.busy}>

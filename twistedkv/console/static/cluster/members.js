@@ -3,7 +3,7 @@ import { html } from "../shared/html.js";
 import { numberLabel, sizeLabel } from "../shared/labels.js";
 import { moveLeader, promoteMember, removeMember } from "./operations.js";
 
-const SOON_MS = 30 * 24 * 3600 * 1000;
+export const SOON_MS = 30 * 24 * 3600 * 1000;
 
 /** @param {server.Member} member */
 function roleOf(member) {
@@ -29,7 +29,7 @@ function Space({ member }) {
 }
 
 /** @param {{end: number}} properties seconds since 1970 */
-function Certificate({ end }) {
+export function Certificate({ end }) {
   const date = new Date(end * 1000);
   const isSoon = date.getTime() - Date.now() < SOON_MS;
   const day = date.toLocaleDateString("en-CA");

@@ -1,12 +1,11 @@
-// A small plot of one value of all members over the last minutes.
+// A small plot of one value of all members over time.
 import { useState } from "preact/hooks";
 import { html } from "../shared/html.js";
-import { clockLabel, numberLabel } from "../shared/labels.js";
+import { clockLabel, durationLabel, numberLabel } from "../shared/labels.js";
 
 const WIDTH = 320;
 const HEIGHT = 96;
-const SPANS_MIN = [1, 2, 5, 10]; // the first that shows all samples is used
-const GAP_S = 8; // without a sample for longer, a line is interrupted
+const GAP_S = 8; // if no sample covers more than this time, a line is interrupted
 const LINES = 6; // colours in style.css
 
 /** The smallest "round" number that is not below `value`. @param {number} value */
@@ -54,7 +53,8 @@ export function Plot({ title, unit, hint, value, empty, members, samples }) {
   const valueIn = (sample, { id }) => sample.members[id]?.[value] ?? null;
   const highest = Math.max(0, ...samples.flatMap((sample) => members.map((member) => valueIn(sample, member) ?? 0)));
   const top = roundUp(highest);
-  const minutes = SPANS_MIN.find((span) => end - samples[0].time <= span * 60) ?? Math.max(...SPANS_MIN);
+  const minutes = Math.max(1, Math.ceil((end - samples[0].time) / 60));
+  const length = durationLabel(minutes * 60);
   const x = (/** @type {number} */ time) => WIDTH * (1 - (end - time) / (minutes * 60));
   const y = (/** @type {number} */ value) => HEIGHT - (value / top) * (HEIGHT - 4) - 1;
   const hasData = samples.some((sample) => members.some((member) => valueIn(sample, member) !== null));
@@ -87,7 +87,7 @@ export function Plot({ title, unit, hint, value, empty, members, samples }) {
     const points = samples.flatMap((sample, position) => {
       const height = valueIn(sample, member);
       const place = height === null ? null : [x(sample.time), y(height)];
-      return position && sample.time - samples[position - 1].time > GAP_S ? [null, place] : [place];
+      return position && sample.time - sample.span - samples[position - 1].time > GAP_S ? [null, place] : [place];
     });
     return html`<path class="line line-${member.number % LINES}" d=${pathOf(points)} />`;
   });
@@ -97,7 +97,7 @@ export function Plot({ title, unit, hint, value, empty, members, samples }) {
     ${
       hasData &&
       html`
-        <div class="graph" role="slider" tabindex="0" aria-label="${title}, ${unit}, over the last ${minutes} min"
+        <div class="graph" role="slider" tabindex="0" aria-label="${title}, ${unit}, over the last ${length}"
           aria-valuemin="0" aria-valuemax=${samples.length - 1} aria-valuenow=${nearest}
           aria-valuetext="${clock}: ${values}" onPointerMove=${point} onPointerLeave=${() => setChosen(null)}
           onKeyDown=${step} onFocus=${() => setChosen(end)} onBlur=${() => setChosen(null)}>
@@ -108,7 +108,7 @@ export function Plot({ title, unit, hint, value, empty, members, samples }) {
             ${chosen !== null && html`<path class="cursor" d="M${x(shown.time)} 0V${HEIGHT}" />`}
           </svg>
           <span class="times muted">
-            <span>${minutes} min ago</span><span>${chosen === null ? "now" : clock}</span>
+            <span>${length} ago</span><span>${chosen === null ? "now" : clock}</span>
           </span>
         </div>
         <ul class="legend">

@@ -82,7 +82,7 @@ export function Queue({ name, queue }) {
   const count = queue ? queue.count - 1 : 0;
   const more = count - Math.min(waiting.length, SHOWN);
   return html`<li class="card queue">
-    <h3>${keyLabel(name)} ${first && html`<span class="kind">${isElection ? "Election" : "Lock"}</span>`}</h3>
+    <h3>${keyLabel(name)} ${first && html`<span class="kind badge">${isElection ? "Election" : "Lock"}</span>`}</h3>
     ${!queue && html`<p class="muted">Loading…</p>`}
     ${queue?.count === 0 && html`<p class="muted">Free.</p>`}
     ${

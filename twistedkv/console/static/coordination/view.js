@@ -5,6 +5,7 @@ import { useKeyRights } from "../keys/rights.js";
 import { isAborted, messageOf } from "../server/request.js";
 import { keyLabel, typedKey } from "../shared/bytes.js";
 import { html, withValue } from "../shared/html.js";
+import { emptyState, icon } from "../shared/icons.js";
 import { countLabel } from "../shared/labels.js";
 import { usePages } from "../shared/pages.js";
 import { usePolling } from "../shared/polling.js";
@@ -24,10 +25,17 @@ const REFUSED = html`<p>
   Your user may not list the leases, because that needs permission to read all of their keys. To see a lock or an
   election, type its whole name.
 </p>`;
-const NO_MATCH = "Nothing matches.";
-const NO_LOCKS = html`No program holds a lock or leads. <code class="command">tkv lock NAME</code> acquires a
-  lock, and <code class="command">tkv elect NAME VALUE</code> takes part in an election.`;
-const NO_LEASES = "There are no leases. When a lease expires without being renewed, its keys are deleted.";
+const NO_MATCH = html`<p class="empty">Nothing matches.</p>`;
+const NO_LOCKS = emptyState(
+  "lock",
+  html`No program holds a lock or leads. <code class="command">tkv lock NAME</code> acquires a
+  lock, and <code class="command">tkv elect NAME VALUE</code> takes part in an election.`,
+);
+const NO_LEASES = emptyState(
+  "clock",
+  html`There are no leases. When a lease expires without being renewed, its keys are
+  deleted. <code class="command">tkv lease grant 60</code> creates one for a minute.`,
+);
 
 /** @param {string} one @param {string} other */
 const byLabel = (one, other) => (keyLabel(one) < keyLabel(other) ? -1 : 1);
@@ -87,8 +95,8 @@ export function View() {
     ${index.isRefused && REFUSED}
     ${problem && html`<p class="error" role="alert">${messageOf(problem)}. Trying again…</p>`}
     <section aria-labelledby="locks">
-      <h2 id="locks">Locks and elections</h2>
-      ${isLoaded && !index.isRefused && !names.length && html`<p class="empty">${text ? NO_MATCH : NO_LOCKS}</p>`}
+      <h2 id="locks">${icon("lock")}Locks and elections</h2>
+      ${isLoaded && !index.isRefused && !names.length && (text ? NO_MATCH : NO_LOCKS)}
       <ul class="queues">
         ${shownNames.map((name) => html`<${Queue} key=${name} name=${name} queue=${index.queues.get(name)} />`)}
       </ul>
@@ -97,9 +105,9 @@ export function View() {
     ${
       !index.isRefused &&
       html`<section aria-labelledby="leases" tabindex="-1">
-        <h2 id="leases">Leases</h2>
-        ${isLoaded && !leases.length && html`<p class="empty">${text ? NO_MATCH : NO_LEASES}</p>`}
-        <ul>${shownLeases.map(
+        <h2 id="leases">${icon("clock")}Leases</h2>
+        ${isLoaded && !leases.length && (text ? NO_MATCH : NO_LEASES)}
+        <ul class="leases">${shownLeases.map(
           (lease) => html`<${Lease} key=${lease.id} index=${index} lease=${lease}
             rights=${rights} onChange=${redraw} onError=${setProblem} />`,
         )}</ul>

@@ -1,6 +1,115 @@
-// The first page, while no key is selected.
+// The first page, while no key is selected: which cluster this is, how it is, what it holds, and what has changed.
+import { LEVELS, useHealth } from "../cluster/health.js";
+import { ask, follow } from "../server/api.js";
+import { session } from "../server/session.js";
+import { addressOf, keyLabel, toText } from "../shared/bytes.js";
 import { html } from "../shared/html.js";
+import { emptyState, icon } from "../shared/icons.js";
+import { countLabel, sizeLabel } from "../shared/labels.js";
+import { Secret } from "../shared/secrets.js";
+import { loadStyles } from "../shared/styles.js";
+import { joined, useLive, when } from "./live.js";
+
+loadStyles("overview/style.css");
+
+const BARS = 6;
+const CHANGES = 10;
+const MAX_PAGES = 4; // of levels that are read; each has 30 entries
+const ALL_KEYS = "#/keys/%";
+const BADGES = { created: "good", changed: "", deleted: "danger" };
+
+/**
+ * The largest levels at the top, or in the only level there, such as Kubernetes' /registry/.
+ * @param {AbortSignal} signal
+ */
+async function readLargest(signal) {
+  /** @type {server.Entry[]} */
+  let entries = [];
+  let prefix = "";
+  let more = true;
+  for (let page = 0; more && page < MAX_PAGES; page += 1) {
+    const level = await ask("level", { prefix, flat: false, after: entries.at(-1)?.name }, signal);
+    const [first, second] = level.entries;
+    if (!entries.length && first?.isLevel && !second && page < MAX_PAGES - 1) {
+      prefix = first.name;
+      continue;
+    }
+    entries = [...entries, ...level.entries];
+    more = level.more;
+  }
+  const levels = entries.filter((entry) => entry.isLevel).map((entry) => entry.name);
+  const prefixes = levels.length || !prefix ? levels : [prefix];
+  const sizes = [];
+  if (prefixes.length) for await (const size of follow("sizes", { prefixes }, signal)) sizes.push(size);
+  sizes.sort((one, other) => other.count - one.count || other.bytes - one.bytes);
+  return { sizes: sizes.slice(0, BARS), among: more && levels.length ? entries.length : 0 };
+}
+
+/** The tree beside this page reports errors, so this only names the reason on request. @param {string} error */
+const unknown = (error) => html`<p class="muted" title=${error}>${error ? "This cannot be read now." : "Reading…"}</p>`;
+
+function Largest() {
+  const [answer, error] = useLive(readLargest, { rest: 10 });
+  if (!answer) return unknown(error);
+  const { sizes, among } = answer;
+  if (!sizes.length) return emptyState("folder", "Names with a slash, such as config/web/port, form folders.");
+  const bars = sizes.map(({ name, count, bytes, isExact }) => {
+    const address = atob(name).endsWith("/") ? addressOf(name) : undefined; // a permission may be for any prefix
+    return html`<li key=${name}>
+      <a href=${address}>
+        <span class="label">${keyLabel(name)}</span>${" "}
+        <span class="muted">${countLabel(count, "key")} · ${isExact ? "" : "≈ "}${sizeLabel(bytes)}</span>
+        <span class="bar" style=${{ width: `${(100 * count) / (sizes[0].count || 1)}%` }}></span>
+      </a>
+    </li>`;
+  });
+  return html`<ul class="bars">${bars}</ul>
+    ${among > 0 && html`<p class="muted">Only the first ${among} names were compared.</p>`}`;
+}
+
+/** @param {server.LatestChange} latest */
+function lineOf(latest) {
+  const { name, revision, change, count, bytes, preview } = latest;
+  const value = change !== "deleted" && html`<${Secret} name=${name}>${toText(preview) ?? sizeLabel(bytes)}<//>`;
+  return html`<li key="${revision} ${change} ${name}" class=${change}>
+    <span class="badge ${BADGES[change]}">${change}</span>${" "}
+    <a class="label" href=${name ? addressOf(name) : ALL_KEYS}>${keyLabel(name) || "several folders"}</a>${" "}
+    <span class="excerpt muted">${count > 1 ? countLabel(count, "key") : value}</span>${" "}
+    ${when(latest)}
+  </li>`;
+}
+
+/** @param {AbortSignal} signal @param {server.Latest<server.LatestChange>} [before] */
+async function readLatest(signal, before) {
+  return joined(await ask("latest", { after: before?.revision ?? "0" }, signal), before, CHANGES);
+}
+
+function Latest() {
+  const [answer, error] = useLive(readLatest);
+  if (!answer) return unknown(error);
+  if (answer.changes.length) return html`<ol class="latest">${answer.changes.map(lineOf)}</ol>`;
+  return emptyState(
+    "pulse",
+    html`Nothing has changed lately. Try <code class="command">tkv put greeting hello</code>.`,
+  );
+}
 
 export function Overview() {
-  return html`<p class="empty">Select a key to see its value.</p>`;
+  const { health, members } = useHealth();
+  const named = members.filter((name) => name !== "default");
+  const others = named.length > 3 ? ` and ${named.length - 3} more` : "";
+  const text = health?.state === "unreachable" ? "The cluster cannot be reached." : health?.text;
+  return html`<div class="overview">
+    <div class="introduction">
+      <h2>${session.name || named.slice(0, 3).join(", ") + others || session.servers[0]}</h2>
+      <p class="state ${health ? LEVELS[health.state] : ""}">${text ?? "Asking the members…"}</p>
+      <div class="time-travel">
+        ${icon("history")}
+        <div><a href=${ALL_KEYS}>Go back in time</a>
+        <p>See earlier values, and bring back deleted keys.</p></div>
+      </div>
+    </div>
+    <section aria-labelledby="largest"><h3 id="largest">${icon("folder")}Largest prefixes</h3><${Largest} /></section>
+    <section aria-labelledby="latest"><h3 id="latest">${icon("pulse")}Latest changes</h3><${Latest} /></section>
+  </div>`;
 }

@@ -11,7 +11,9 @@ declare namespace server {
     "check-cluster": [Empty, Finding[]];
     "compare-members": [Empty, Finding[]];
     "has-v2-keys": [Empty, boolean];
+    health: [Empty, { health: Health; members: string[] }];
     holding: [{ name: string; revision: string }, Start];
+    latest: [{ after: string }, Latest<LatestChange>];
     leases: [{ ids: string[] }, Lease[]];
     "leases-left": [{ ids: string[] }, Record<string, number | null>];
     level: [{ prefix: string; flat: boolean; after?: string }, Level];
@@ -23,6 +25,8 @@ declare namespace server {
     queues: [{ names: string[] }, Queue[]];
     "remove-member": [{ id: string }, null];
     rights: [Empty, Rights];
+    "service-changes": [{ after: string }, Latest<ServiceChange>];
+    services: [Empty, Services];
     session: [Empty, Session];
     times: [{ revisions: string[] }, Record<string, number>];
     users: [Empty, Users];
@@ -32,7 +36,7 @@ declare namespace server {
   /** The parameters of each stream, and one of its lines. */
   interface Streams {
     changes: [{ after?: string; earlier?: number }, Batch | { problem: string }];
-    cluster: [Empty, Partial<Cluster> & { error: string; samples: Sample[] }];
+    cluster: [Empty, Partial<Cluster> & { health: Health; samples: Sample[]; isComplete: boolean }];
     copy: [{ from: string; to: string; isLevel: boolean; moves: boolean }, Progress];
     defragment: [{ ids: string[] }, { id: string; size: number; newSize?: number }];
     "delete-level": [{ prefix: string }, Progress];
@@ -43,7 +47,14 @@ declare namespace server {
   }
 
   type LoginMethod = "token" | "password" | "none" | "certificate";
-  type Session = { user: string; hasPassword: boolean; isReadOnly: boolean; servers: string[]; version: string };
+  type Session = {
+    name: string;
+    user: string;
+    hasPassword: boolean;
+    isReadOnly: boolean;
+    servers: string[];
+    version: string;
+  };
 
   // Keys
   type Entry = { name: string; isLevel?: boolean; lease?: string };
@@ -54,6 +65,24 @@ declare namespace server {
   type Revision = Preview & { time: number; change: string };
   type Change = Preview & { name: string; isDeleted: boolean; isNew: boolean; lease: string };
   type Batch = { revision: string; changes: Change[]; skipped: number; skippedLeases?: string[] };
+
+  // The first page, and services. A time is 0 if it is not known.
+  type Latest<T> = { revision: string; changes: T[] };
+  type Dated = { name: string; revision: string; time: number };
+  type LatestChange = Dated & {
+    change: "created" | "changed" | "deleted";
+    count: number;
+    bytes: number;
+    preview: string;
+  };
+  type Instance = Dated & { service: string; address: string; tags: string[] };
+  type ServiceChange = Instance & { change: "came" | "changed" | "went" };
+  type Services = {
+    instances: Instance[];
+    malformed: { name: string; reason: string }[];
+    more: boolean;
+    mayRead: boolean;
+  };
 
   // Leases and locks
   type Lease = { id: string; ttl: number; granted: number; count: number; keys: string[]; queues: string[] };
@@ -78,9 +107,19 @@ declare namespace server {
   type Finding = { level: "problem" | "warning" | "ok"; text: string; advice?: string };
   type Alarm = { member: string; alarm: string };
   type Votes = { voters: number; up: number; quorum: number };
-  type Cluster = { error: string; votes: Votes; alarms: Alarm[]; members: Member[] };
+  type Health = { state: "healthy" | "degraded" | "no quorum" | "alarm" | "unreachable"; text: string };
+  type Standby = { url: string; state: string };
+  type Cluster = { health: Health; votes: Votes; alarms: Alarm[]; members: Member[]; standbys: Standby[] };
+  type Protection = {
+    backupEvery: number;
+    backupTime: number;
+    backupBytes: number;
+    changesWaiting: number | null;
+    isEncrypted: boolean;
+    renews: boolean;
+  };
   type Measure = "requests_per_s" | "latency_ms" | "sync_ms" | "events_per_s";
-  type Sample = { time: number; members: Record<string, Record<Measure, number | null> | undefined> };
+  type Sample = { time: number; span: number; members: Record<string, Record<Measure, number | null> | undefined> };
   type Status = {
     isLeader: boolean;
     hasLeader: boolean;
@@ -94,6 +133,7 @@ declare namespace server {
     errors: string[];
     certificateEnd: number | null;
     metricsError: string;
+    protection: Protection | null;
   };
   /** A member has either all fields of the status or none. */
   type Member = {

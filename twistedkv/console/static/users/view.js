@@ -4,6 +4,7 @@ import { ask, call } from "../server/api.js";
 import { messageOf } from "../server/request.js";
 import { session } from "../server/session.js";
 import { focusOn, html, withValue } from "../shared/html.js";
+import { emptyState, icon } from "../shared/icons.js";
 import { usePages } from "../shared/pages.js";
 import { usePolling } from "../shared/polling.js";
 import { useShortcut } from "../shared/shortcuts.js";
@@ -16,13 +17,14 @@ loadStyles("users/style.css");
 
 const REFRESH_S = 5;
 const SHOWN = 30; // users or roles on a page
-const NO_ROLES = "There are no roles. A role lets its users read or write keys.";
+const NO_USERS = emptyState("user", "There are no users. Create one for each person and each program.");
+const NO_ROLES = emptyState("key", "There are no roles. Create one to let its users read or write some keys.");
 
 /** @param {{access: server.Users, canChange: boolean, change: (operation: Promise<boolean>) => void}} properties */
 function Authentication({ access, canChange, change }) {
   const { isEnabled, isComplete, user } = access;
-  return html`<section class="card" aria-labelledby="authentication">
-    <h2 id="authentication">Authentication is ${isEnabled ? "on" : "off"}</h2>
+  return html`<section class="card ${isEnabled ? "is-on" : "is-off"}" aria-labelledby="authentication">
+    <h2 id="authentication">${icon(isEnabled ? "shield" : "warning")}Authentication is ${isEnabled ? "on" : "off"}</h2>
     <p>${
       isEnabled
         ? "Every program needs a user, and may do only what the roles of this user permit."
@@ -113,25 +115,25 @@ export function View() {
               spellcheck=${false} value=${filter} onInput=${withValue(setFilter)} />
             ${
               canChange &&
-              html`<button onClick=${() => change(createUser())}>New user</button>
-                <button onClick=${() => change(createRole())}>New role</button>`
+              html`<button onClick=${() => change(createUser())}>${icon("plus")}New user</button>
+                <button onClick=${() => change(createRole())}>${icon("plus")}New role</button>`
             }
           </div>`
         }
         ${
           canList &&
           html`<div class="columns">
-            <section aria-labelledby="users" tabindex="-1">
-              <h2 id="users">Users</h2>
-              ${!users.length && html`<p class="empty">${filter ? "No user matches." : "There are no users."}</p>`}
+            <section class="card" aria-labelledby="users" tabindex="-1">
+              <h2 id="users">${icon("user")}Users</h2>
+              ${!users.length && (filter ? html`<p class="empty">No user matches.</p>` : NO_USERS)}
               <ul>
                 ${users.map((name) => html`<${User} key=${name} name=${name} roles=${access.roles} ...${common} />`)}
               </ul>
               ${userPages}
             </section>
-            <section aria-labelledby="roles" tabindex="-1">
-              <h2 id="roles">Roles</h2>
-              ${!roles.length && html`<p class="empty">${filter ? "No role matches." : NO_ROLES}</p>`}
+            <section class="card" aria-labelledby="roles" tabindex="-1">
+              <h2 id="roles">${icon("key")}Roles</h2>
+              ${!roles.length && (filter ? html`<p class="empty">No role matches.</p>` : NO_ROLES)}
               <ul>${roles.map((name) => html`<${Role} key=${name} name=${name} ...${common} />`)}</ul>
               ${rolePages}
             </section>

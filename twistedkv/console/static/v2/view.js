@@ -9,6 +9,7 @@ import { useAnswer } from "../shared/answers.js";
 import { fromAddress, fromText, toText } from "../shared/bytes.js";
 import { confirm, notify } from "../shared/dialogs.js";
 import { html } from "../shared/html.js";
+import { emptyState, icon } from "../shared/icons.js";
 import { durationLabel } from "../shared/labels.js";
 import { usePolling } from "../shared/polling.js";
 import { loadStyles } from "../shared/styles.js";
@@ -16,6 +17,8 @@ import { loadStyles } from "../shared/styles.js";
 loadStyles("keys/style.css");
 
 const REFRESH_S = 5;
+const NO_SELECTION = html`<p>Select a key to see its value.</p>
+  <p>Programs wrote these keys with etcd's old v2 API. They are separate from all other keys, and have no history.</p>`;
 
 /** @param {string} name a byte string */
 const text = (name) => toText(btoa(name)) ?? name;
@@ -53,7 +56,7 @@ export function View({ path }) {
         selected
           ? html`<p class="back"><a href="#/v2">← All keys</a></p>
             <${Detail} key=${selected} name=${text(selected)} onChange=${refresh} />`
-          : html`<p class="empty">Select a key to see its value.</p>`
+          : emptyState("archive", NO_SELECTION)
       }
     </section>
   </div>`;
@@ -104,8 +107,8 @@ function Detail({ name, onChange }) {
     ${
       !session.isReadOnly &&
       html`<div class="toolbar">
-        ${!node.dir && html`<button onClick=${edit}>Edit</button>`}
-        <button class="danger" onClick=${remove}>Delete</button>
+        ${!node.dir && html`<button onClick=${edit}>${icon("pencil")}Edit</button>`}
+        <button class="danger" onClick=${remove}>${icon("trash")}Delete</button>
       </div>`
     }
     ${!node.dir && html`<pre class="value" tabindex="0">${node.value}</pre>`}

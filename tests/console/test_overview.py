@@ -1,0 +1,126 @@
+"""The first page, the health in the header, services, and what protects the cluster."""
+
+from __future__ import annotations
+
+import json
+import re
+from typing import Final
+
+from playwright.sync_api import Locator, expect
+
+from tests.console.browser import NARROW, BrowserCase, SharedServerCase, browser
+from tests.support.console import PASSWORD
+from twistedkv.client.kv.instances import Instance
+from twistedkv.pb import rpc_pb2 as pb
+from twistedkv.pb.auth_pb2 import Permission
+
+MARKUP: Final = "<img src=x onerror=alert(1)>"
+TRANSFERRED: Final = "performance.getEntries().reduce((sum, each) => sum + (each.transferSize ?? 0), 0)"
+
+
+class OverviewTests(SharedServerCase):
+    def test_first_page(self) -> None:
+        """The page names the cluster, its largest prefixes and latest changes, and hides secrets. Text stays text."""
+        self.open_with({f"flags/{number}": "on" for number in range(6)} | {f"{MARKUP}/a": ""})
+        page = self.page
+        expect(page.locator(".overview h2")).to_have_text(self.server.name)
+        expect(page.locator(".overview")).to_contain_text("The cluster works")
+        expect(page.get_by_role("link", name="Go back in time")).to_have_attribute("href", "#/keys/%")
+        expect(page.locator(".bars li")).to_contain_text(["flags/ 6 keys", f"{MARKUP}/ 1 key"])
+        self.put(f"{MARKUP}/a", MARKUP)
+        self.put("password", "hunter2")
+        self.call(pb.DeleteRangeRequest(key=b"flags/", range_end=b"flags0"))
+        lines = page.locator(".latest li")
+        expect(lines).to_contain_text(["deleted flags/ 6 keys", "created password", f"changed {MARKUP}/a {MARKUP}"])
+        expect(lines.first).to_contain_text(re.compile("just now|s ago"))
+        expect(page.locator("main img")).to_have_count(0)
+        expect(lines.nth(1)).not_to_contain_text("hunter2")
+        self.press("Show the value of password")
+        expect(lines.nth(1)).to_contain_text("hunter2")
+        expect(page.locator(".bars li")).to_have_count(1)
+        page.locator(".bars a").click()
+        expect(page.get_by_role("heading", name=f"{MARKUP}/")).to_be_visible()
+
+    def test_narrow(self) -> None:
+        """On a phone, the introduction, the tree and all tabs are on the first screen."""
+        self.open_with({"registry/pods/a": "", "registry/pods/b": "", "registry/nodes/a": ""}, size=NARROW)
+        expect(self.page.locator(".bars .label")).to_have_text(["registry/pods/", "registry/nodes/"])
+        for name in ("Go back in time", "Health: healthy", "Users"):
+            expect(self.page.get_by_role("link", name=name)).to_be_in_viewport(ratio=1)
+        expect(self.row("registry/")).to_be_in_viewport()
+
+    def test_weight(self) -> None:
+        """With an empty cache, the first page transfers less than 150 kB."""
+        self.put_all({f"folder{number}/key": "value" for number in range(30)})
+        page = browser().new_page()
+        self.addCleanup(page.close)
+        page.goto(self.address)
+        for complete in (".bars", ".latest", ".health.good"):
+            expect(page.locator(complete)).to_be_visible()
+        self.assertTrue(30_000 < (transferred := page.evaluate(TRANSFERRED)) < 150_000, transferred)
+
+    def test_services(self) -> None:
+        """Instances appear and disappear, with their tags and ages. What happened before is listed, too."""
+        page = self.open_page(f"{self.address}#/services")
+        expect(page.get_by_role("main")).to_contain_text("tkv service register")
+        first, second = Instance("web", "10.0.0.5:80", [MARKUP]), Instance("web", "10.0.0.6:80")
+        self.grant(7, [first.key.decode()], first.encoded().decode())
+        self.put(second.key.decode(), second.address)
+        self.put_all({f"services/{MARKUP}": MARKUP, "services/db/password": "hunter2"})
+        rows = page.get_by_role("region", name="web").locator("tbody tr")
+        expect(rows).to_contain_text([MARKUP, second.address])
+        expect(rows.last.get_by_role("cell").last).to_have_text(re.compile(r"\d s"))
+        expect(page.locator(".malformed")).to_contain_text(f"services/{MARKUP}")
+        self.call(pb.LeaseRevokeRequest(ID=7))
+        expect(rows).to_have_count(1)
+        page.reload()
+        expect(page.locator(".lately li")).to_contain_text([f"went web {first.address}", f"came web {first.address}"])
+        expect(page.get_by_role("main")).not_to_contain_text("hunter2")
+        expect(page.locator("main img")).to_have_count(0)
+
+    def test_empty_states(self) -> None:
+        """Views without entries say what to do."""
+        for view, advice in (("coordination", ["tkv lock", "tkv lease grant"]), ("users", ["Create", "Create"])):
+            expect(self.open_page(f"{self.address}#/{view}").locator(".empty-state")).to_contain_text(advice)
+
+
+class OwnServerTests(BrowserCase):
+    def protection(self, name: str) -> Locator:
+        return self.page.get_by_role("region", name=name, exact=True)
+
+    def test_restricted(self) -> None:
+        """A user sees only the own prefixes, changes and services, and causes no refusal in the audit log."""
+        log = self.path("audit.log")
+        self.start_server(f"--audit-log={log}", plaintext=True)
+        for key in ("app/a", "services/web/a", "services/db/a", *["other/a"] * 15):
+            self.put(key, "host:80")
+        ranges = ((b"app/", b"app0"), (b"services/web/", b"services/web0"))
+        self.add_users(alice=[Permission(key=key, range_end=end) for key, end in ranges])
+        address = self.start_console(f"--user=alice:{PASSWORD}")
+        before = len(log.read_text().splitlines())
+        page = self.open_page(address)
+        expect(page.locator(".bars .label")).to_have_text(["services/web/", "app/"])
+        expect(page.locator(".latest .label")).to_have_text(["services/web/a", "app/a"])
+        page.get_by_role("link", name="Services", exact=True).click()
+        expect(page.locator(".service h2")).to_contain_text(["web"])
+        expect(page.locator(".lately li")).to_have_count(1)
+        entries = [json.loads(line) for line in log.read_text().splitlines()[before:]]
+        self.assertEqual([each for each in entries if each["result"] != "OK"], [])
+
+    def test_cluster(self) -> None:
+        """The plots begin before the view is opened. Backups and certificates are shown, and the header an outage."""
+        self.path("backups").mkdir()
+        self.start_server(f"--backup-dir={self.path('backups')}", "--backup-every=1h")
+        page = self.open_console("--dial-timeout=1s", view="users")
+        expect(page.locator(".health")).to_have_text("healthy")
+        page.wait_for_event("response", lambda response: response.url.endswith("/health"))
+        page.get_by_role("link", name="Health").click()
+        plot = page.get_by_role("slider", name="Latency")
+        self.assertGreater(int(plot.get_attribute("aria-valuemax") or 0), 0)
+        expect(self.protection("Backups")).to_contain_text(re.compile("Newest: .* every 1 h.*waiting"))
+        expect(self.protection("Encryption")).to_contain_text("--encryption-key-file")
+        expect(self.protection("Certificates")).to_contain_text(re.compile("valid until .* do not renew"))
+        expect(self.protection("Replicas")).to_contain_text("--replica")
+        page.get_by_role("link", name="Users").click()
+        self.server.kill9()
+        expect(page.locator(".health")).to_have_text("unreachable")

@@ -1,0 +1,65 @@
+"""The latest changes and the services, with a server in memory."""
+
+from __future__ import annotations
+
+from base64 import b64decode
+from typing import Any
+
+from tests.support.memorycluster import MemoryClusterCase
+from twistedkv.client import methods
+from twistedkv.console.actions import services
+from twistedkv.console.actions.latest import SHOWN, read_latest
+from twistedkv.console.actions.table import Action
+from twistedkv.console.sessions import Session
+from twistedkv.pb import rpc_pb2 as pb
+
+
+class LatestTests(MemoryClusterCase):
+    def setUp(self) -> None:
+        super().setUp()
+        self.session = Session(self.channel())
+
+    def put(self, key: str, value: str = "") -> None:
+        self.run_now(self.session.channel.unary(methods.PUT, pb.PutRequest(key=key.encode(), value=value.encode())))
+
+    def delete(self, key: bytes, end: bytes = b"") -> None:
+        self.run_now(self.session.channel.unary(methods.DELETE_RANGE, pb.DeleteRangeRequest(key=key, range_end=end)))
+
+    def ask(self, action: Action, **parameters: object) -> Any:
+        answer = self.begin(action(self.session, parameters))
+        self.cluster.advance(1)
+        return self.successResultOf(answer)
+
+    def latest(self, **parameters: object) -> list[tuple[bytes, str, int]]:
+        changes = self.ask(read_latest, **parameters)["changes"]
+        return [(b64decode(each["name"]), each["change"], each["count"]) for each in changes]
+
+    def test_latest(self) -> None:
+        """A deleted folder is one line. Only changes after a revision, and after the compaction, are returned."""
+        self.assertEqual(self.latest(), [])
+        for number in range(20):
+            self.put(f"a/flag{number}")
+        self.delete(b"a/", b"a0")
+        newest = [(b"a/", "deleted", 20), (b"a/flag19", "created", 1)]
+        self.assertEqual((self.latest()[:2], len(self.latest())), (newest, SHOWN))
+        self.assertEqual(self.latest(after="21"), newest[:1])
+        self.run_now(self.session.channel.unary(methods.COMPACT, pb.CompactionRequest(revision=20)))
+        self.assertEqual(self.latest(), newest)
+
+    def test_services(self) -> None:
+        """What came and went is found behind many other changes. The number of keys that are read is limited."""
+        for name in ("a", "b", "c"):
+            self.put(f"services/web/{name}", f"{name}.example:80")
+        self.put("services/web/d", "not an address")
+        self.delete(b"services/web/a")
+        for _ in range(150):
+            self.put("other")
+        changes = self.ask(services.read_service_changes)["changes"]
+        self.assertEqual(
+            [f"{each['address'][0]} {each['change']}" for each in changes], ["a went", "c came", "b came", "a came"]
+        )
+        found = self.ask(services.read_services)
+        self.assertEqual((len(found["instances"]), len(found["malformed"]), found["more"]), (2, 1, False))
+        self.patch(services, "MAX_KEYS", 1)
+        found = self.ask(services.read_services)
+        self.assertEqual((len(found["instances"]), found["more"]), (1, True))

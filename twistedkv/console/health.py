@@ -1,0 +1,46 @@
+"""Says in a word and in a sentence whether the cluster is healthy."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Literal, NamedTuple
+
+from twistedkv.admin.facts import MemberFacts, count_votes
+from twistedkv.admin.servers import ALARM
+
+
+class Health(NamedTuple):
+    """The word for the header of the page, and the reason for it."""
+
+    state: Literal["healthy", "degraded", "no quorum", "alarm", "unreachable"]
+    text: str
+
+
+def health_of(members: Sequence[MemberFacts]) -> Health:
+    """The health of a cluster that has listed its members."""
+    voters, up, quorum = count_votes(members)
+    responding = "the only voting member responds" if voters == up == 1 else f"{up} of {voters} voting members respond"
+    if up < quorum:
+        return Health("no quorum", f"No quorum: {responding}, and {quorum} are needed. Writes are impossible.")
+    if alarms := sorted({alarm for _, alarm in alarms_of(members)}):
+        return Health("alarm", f"{', '.join(alarms)}: the cluster has an alarm; {responding}.")
+    leaders = {each.status.leader for each in members if each.status is not None}
+    if leaders == {0}:
+        return Health("no quorum", f"There is no leader, but {responding}.")
+    leader = next((each for each in members if each.member_id in leaders and each.is_up), None)
+    if not leaders:
+        details = "but you may not see the status"
+    else:
+        details = f"{leader.name} leads" if leader else "the leader does not respond to this console"
+    if down := ", ".join(sorted(each.name for each in members if not each.is_up)):
+        return Health("degraded", f"No response from {down}; {responding}, {details}.")
+    return Health("healthy", f"The cluster works: {responding}, {details}{', no alarms' if leaders else ''}.")
+
+
+def alarms_of(members: Sequence[MemberFacts]) -> list[tuple[str, str]]:
+    """The alarms that members report with their status, each after the ID of its member.
+
+    To ask for them would add an entry to the log each time.
+    """
+    errors = [error for each in members if each.status is not None for error in each.status.errors]
+    return sorted({(f"{int(alarm[1]):x}", alarm[2]) for error in errors for alarm in ALARM.finditer(error)})
