@@ -15,6 +15,10 @@ from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.auth_pb2 import Permission
 
 MARKUP: Final = "<img src=x onerror=alert(1)>"
+STATE: Final = """async () => {
+    const { follow } = await import("./server/api.js");
+    for await (const each of follow("cluster")) return each;
+}"""
 TRANSFERRED: Final = "performance.getEntries().reduce((sum, each) => sum + (each.transferSize ?? 0), 0)"
 
 
@@ -77,6 +81,26 @@ class OverviewTests(SharedServerCase):
         expect(page.locator(".lately li")).to_contain_text([f"went web {first.address}", f"came web {first.address}"])
         expect(page.get_by_role("main")).not_to_contain_text("hunter2")
         expect(page.locator("main img")).to_have_count(0)
+
+    def test_long_running(self) -> None:
+        """Hours of thinned samples are one line. Standbys, replicas, encryption and renewal are shown."""
+        page = self.open_page(self.address)
+        state = page.evaluate(STATE)
+        (member,) = state["members"]
+        member["protection"] |= {"isEncrypted": True, "renews": True}
+        state["members"].append(member | {"id": "2", "number": 1, "name": "r1", "isLearner": True, "isReplica": True})
+        state["standbys"] = [{"url": "https://db2:2379", "state": "waits"}]
+        state["samples"] = [
+            {"time": 120 * at, "span": 120, "members": {member["id"]: {"latency_ms": 2 + at % 3}}} for at in range(91)
+        ]
+        page.route("**/ui/cluster", lambda route: route.fulfill(body=json.dumps(state) + "\n"))
+        page.get_by_role("link", name="Cluster", exact=True).click()
+        line = page.get_by_role("slider", name="over the last 3 h").locator(".line-0")
+        expect(line).to_have_attribute("d", re.compile("^M[^M]+$"))
+        self.press("Last 5 minutes")
+        expect(page.get_by_role("slider")).to_have_attribute("aria-valuemax", "2")
+        cards = ["--backup-dir", "is encrypted", "The certificates renew", "r1: up to date", "db2:2379: waits"]
+        expect(page.locator(".protection .card")).to_contain_text(cards)
 
     def test_empty_states(self) -> None:
         """Views without entries say what to do."""

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from itertools import groupby, takewhile
 from typing import Any, Final
 
@@ -18,7 +17,7 @@ from twistedkv.client.transport.channel import Channel
 from twistedkv.console.encoding import base64_of, number_of, preview_of
 from twistedkv.console.permissions import readable_ranges
 from twistedkv.console.sessions import Session
-from twistedkv.errors import CompactedError
+from twistedkv.errors import Code, CompactedError, KVError
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.kv_pb2 import Event
 
@@ -28,6 +27,10 @@ _WIDENING_S: Final = 1.0  # after this time, no larger window is begun
 _TIMEOUT_S: Final = 5.0
 _PROGRESS_INTERVAL_S: Final = 0.05  # the server ignores requests while the watch is catching up
 _LISTED: Final = 3  # keys; if a revision changes more of them in the same way, they get one line together
+
+
+class _TooSlowError(KVError):
+    code, text = Code.DEADLINE_EXCEEDED, "the latest changes could not be read in time"
 
 
 async def read_latest(session: Session, parameters: Mapping[str, Any]) -> object:
@@ -85,10 +88,10 @@ async def latest_events(
             watch = pb.WatchCreateRequest(key=key, range_end=range_end, start_revision=start, prev_kv=prev_kv)
             try:
                 found += await _replay(channel, watch, end, wanted)
-            except CompactedError as error:
-                watch.start_revision = oldest = error.compact_revision + 1
-                with suppress(CompactedError):
-                    found += await _replay(channel, watch, end, wanted)
+            except _TooSlowError:
+                if end == now:
+                    raise
+                break  # the newer changes are known
         end = start - 1
     revisions = sorted({each[0].kv.mod_revision for each in found}, reverse=True)[:wanted]
     found.sort(key=lambda each: -each[0].kv.mod_revision)
@@ -111,13 +114,16 @@ async def _replay(channel: Channel, request: pb.WatchCreateRequest, end: int, wa
             revisions = groupby(response.events, lambda each: each.kv.mod_revision)
             found.extend(list(events) for revision, events in revisions if revision <= end)
             if watcher.next_revision > end:
-                break
+                return found
             if response.created:
                 requesting.start(_PROGRESS_INTERVAL_S)
+        raise _TooSlowError
+    except CompactedError as error:
+        request.start_revision = max(request.start_revision, error.compact_revision) + 1
     finally:
         if requesting.running:
             requesting.stop()
         if timeout.active():
             timeout.cancel()
         watcher.cancel()
-    return found
+    return await _replay(channel, request, end, wanted)
