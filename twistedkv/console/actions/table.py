@@ -11,25 +11,14 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
 from typing import Any, Final
 
 import twistedkv
-from twistedkv.console.actions import (
-    changes,
-    cluster,
-    coordination,
-    copying,
-    folders,
-    history,
-    levels,
-    restoring,
-    search,
-    users,
-    v2,
-)
+from twistedkv.console.actions import changes, cluster, coordination, copying, folders, history, latest, levels, restoring, search, services, users, v2
 from twistedkv.console.sessions import Session
 
 
 async def describe_session(session: Session, parameters: Mapping[str, Any]) -> object:
     """What the page has to know about its session."""
     return {
+        "name": session.name,
         "user": session.user,
         "hasPassword": session.has_password,
         "isReadOnly": session.is_read_only,
@@ -49,7 +38,9 @@ ACTIONS: Final[Mapping[str, Action]] = {
     "check-cluster": cluster.check_cluster,
     "compare-members": cluster.compare_members,
     "has-v2-keys": v2.has_v2_keys,
+    "health": cluster.read_health,
     "holding": coordination.find_start,
+    "latest": latest.read_latest,
     "leases": coordination.read_leases,
     "leases-left": coordination.read_times_left,
     "level": levels.open_level,
@@ -59,6 +50,8 @@ ACTIONS: Final[Mapping[str, Action]] = {
     "remove-member": cluster.remove_member,
     "revision-at": folders.find_revision,
     "rights": cluster.describe_rights,
+    "service-changes": services.read_service_changes,
+    "services": services.read_services,
     "session": describe_session,
     "timeline": folders.read_timeline,
     "times": history.read_times,
