@@ -148,3 +148,9 @@ class OwnServerTests(BrowserCase):
         page.get_by_role("link", name="Users").click()
         self.server.kill9()
         expect(page.locator(".health")).to_have_text("unreachable")
+
+    def test_profile(self) -> None:
+        """The cluster is named after the profile."""
+        self.start_server(plaintext=True)
+        self.tkv("login", self.server.endpoint, "--profile=production")
+        expect(self.open_console("--profile=production").locator(".overview h2")).to_have_text("production")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
@@ -65,6 +66,7 @@ class ClientPortsService(Service):
         self._reconfiguration = reconfiguration
         self._statistics = statistics
         self._audit = audit
+        self._end_sessions: Callable[[], None] = lambda: None  # of the console, which sample the members
         self._threads = patient_threads()
         self._passwords = Passwords(partial(deferToThreadPool, reactor, self._threads), config.bcrypt_cost)
         self._access = AccessControl(
@@ -109,6 +111,7 @@ class ClientPortsService(Service):
         return self.ports.stop().addCallback(self._drained)
 
     def _drained(self, _: object) -> None:
+        self._end_sessions()
         self._interceptor.stop()
         self._threads.stop()
 
@@ -136,4 +139,6 @@ class ClientPortsService(Service):
 
         config, reactor = self._member.config, self._reactor
         login = MemberLogin(config.name, reactor, self._access, self.ports.accept, tls_for_other_members(config))
-        return ConsoleSite(Sessions(reactor), self._member.host.wall_s, log_failure, login=login)
+        sessions = Sessions(reactor)
+        self._end_sessions = sessions.end_all
+        return ConsoleSite(sessions, self._member.host.wall_s, log_failure, login=login)

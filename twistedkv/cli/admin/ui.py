@@ -18,6 +18,7 @@ from twistedkv.cli.connections.target import Target
 from twistedkv.cli.failures import CommandError
 from twistedkv.cli.session import connected
 from twistedkv.client import methods
+from twistedkv.client.finding.profiles import LOCAL
 from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import PermissionDeniedError
 from twistedkv.pb.rpc_pb2 import RangeRequest
@@ -57,9 +58,9 @@ async def ui(channel: Channel, port: int, no_open: bool, read_only: bool) -> Non
     def log_failure(error: BaseException, path: str) -> None:
         click.echo(f"{path} failed: {error!r}", err=True)
 
-    server = ConsoleServer(
-        Session(channel, user_of(Target.of(settings())), read_only), channel.reactor, wall_time, log_failure
-    )
+    user, profile = user_of(Target.of(settings())), settings().profile
+    session = Session(channel, user, read_only, name="" if profile == LOCAL else profile)
+    server = ConsoleServer(session, channel.reactor, wall_time, log_failure)
     try:
         server.start(port)
     except CannotListenError as error:

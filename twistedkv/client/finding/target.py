@@ -9,7 +9,7 @@ from typing import Final, Self
 
 from twistedkv.client.finding.certificates import certificates_for
 from twistedkv.client.finding.choices import PREFIXES, Choices, SetupError
-from twistedkv.client.finding.profiles import Profile, load_profiles, run_password_command
+from twistedkv.client.finding.profiles import LOCAL, Profile, load_profiles, run_password_command
 from twistedkv.client.methods import API_VERSION
 from twistedkv.client.transport.endpoints import LOOPBACK_HOSTS, Endpoint
 from twistedkv.protocols.grpc.client import Metadata
@@ -86,6 +86,7 @@ def fill_in(settings: Choices) -> None:
         _apply(load_profiles().get(settings.profile), settings)
     elif settings.given.isdisjoint(_SERVER_OPTIONS):
         profiles = load_profiles()
+        settings.profile = "" if profiles.current == LOCAL else profiles.current
         _apply(profiles.get(profiles.current), settings)
     if lacks_certificates(settings):
         use_own_certificates(settings)

@@ -11,7 +11,21 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
 from typing import Any, Final
 
 import twistedkv
-from twistedkv.console.actions import changes, cluster, coordination, copying, folders, history, latest, levels, restoring, search, services, users, v2
+from twistedkv.console.actions import (
+    changes,
+    cluster,
+    coordination,
+    copying,
+    folders,
+    history,
+    latest,
+    levels,
+    restoring,
+    search,
+    services,
+    users,
+    v2,
+)
 from twistedkv.console.sessions import Session
 
 

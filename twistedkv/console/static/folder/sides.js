@@ -109,7 +109,7 @@ export function Sides({ prefix, otherPrefix, otherRevision, filter, rights, onRe
       <tbody>${table.rows.map(line)}</tbody>
     </table>
     ${below}
-    <div class="bar">
+    <div class="table-bar">
       <strong role="status">${summary}</strong>
       ${table.differing > 0 && isPast && button(prefix, prefix, `Revert ${what}`)}
       ${table.differing > 0 && !isPast && button(prefix, otherPrefix, `Copy ${what} to ${own}`)}

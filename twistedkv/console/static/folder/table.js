@@ -77,7 +77,7 @@ export function Table({ prefix, filter, rights }) {
     ${below}
     ${
       edited.length > 0 &&
-      html`<div class="bar">
+      html`<div class="table-bar">
         ${error && html`<p class="error" role="alert">${error}</p>`}
         <strong role="status">${countLabel(edited.length, "unsaved change")}</strong>
         <button onClick=${discard}>Discard</button>
