@@ -105,6 +105,13 @@ class TimeTests(FolderCase):
         expect(self.page.get_by_label("Value of gone/0", exact=True)).to_have_value(MARKUP)
         self.assertEqual(self.data(), old | {"kept": "1"})
 
+    def test_link_from_the_first_page(self):
+        """A deleted folder among the latest changes leads to the moment before."""
+        self.open_with({f"gone/{number}": "1" for number in range(5)})
+        self.call(pb.DeleteRangeRequest(key=b"gone/", range_end=b"gone0"))
+        self.page.locator(".latest .deleted").get_by_role("link").click()
+        expect(self.page.get_by_text("deleted since")).to_have_count(5)
+
     def test_revert_chosen_keys(self):
         """Only the chosen keys are reverted. A time before the history shows the oldest revision."""
         self.put_all({"f/a": "old", "f/b": "old"})

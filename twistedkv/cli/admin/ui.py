@@ -18,7 +18,7 @@ from twistedkv.cli.connections.target import Target
 from twistedkv.cli.failures import CommandError
 from twistedkv.cli.session import connected
 from twistedkv.client import methods
-from twistedkv.client.finding.profiles import LOCAL
+from twistedkv.client.finding.target import profile_name
 from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import PermissionDeniedError
 from twistedkv.pb.rpc_pb2 import RangeRequest
@@ -58,8 +58,7 @@ async def ui(channel: Channel, port: int, no_open: bool, read_only: bool) -> Non
     def log_failure(error: BaseException, path: str) -> None:
         click.echo(f"{path} failed: {error!r}", err=True)
 
-    user, profile = user_of(Target.of(settings())), settings().profile
-    session = Session(channel, user, read_only, name="" if profile == LOCAL else profile)
+    session = Session(channel, user_of(Target.of(settings())), read_only, name=profile_name(settings()))
     server = ConsoleServer(session, channel.reactor, wall_time, log_failure)
     try:
         server.start(port)

@@ -72,6 +72,12 @@ def _check_certificate_options(chosen: Choices) -> None:
             raise SetupError(f"open {name}: {str(error.strerror).lower()}") from None
 
 
+def profile_name(settings: Choices) -> str:
+    """The name of the profile that :func:`fill_in` uses; empty if there is none but the one for this machine."""
+    name = settings.profile or (load_profiles().current if settings.given.isdisjoint(_SERVER_OPTIONS) else "")
+    return "" if name == LOCAL else name
+
+
 def fill_in(settings: Choices) -> None:
     """Complete the connection settings that the user has left open.
 
@@ -86,7 +92,6 @@ def fill_in(settings: Choices) -> None:
         _apply(load_profiles().get(settings.profile), settings)
     elif settings.given.isdisjoint(_SERVER_OPTIONS):
         profiles = load_profiles()
-        settings.profile = "" if profiles.current == LOCAL else profiles.current
         _apply(profiles.get(profiles.current), settings)
     if lacks_certificates(settings):
         use_own_certificates(settings)

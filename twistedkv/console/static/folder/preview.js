@@ -10,16 +10,15 @@ import { shortValue } from "./rows.js";
 
 /** @param {{changes: server.Row[]}} properties the names are whole keys */
 export function ChangeList({ changes }) {
-  /** @param {string} name @param {server.Cell | null} cell @param {string} kind */
-  const side = (name, cell, kind) =>
-    cell
-      ? html`<td class=${kind}><${Secret} name=${name}>${shortValue(cell)}<//></td>`
-      : html`<td>${shortValue(cell)}</td>`;
+  /** @param {string} name @param {server.Cell | null} cell @param {string} kind @param {string} title */
+  const side = (name, cell, kind, title) => html`<td class=${cell ? kind : ""} data-title=${title}>
+    <${Secret} name=${cell ? name : ""}>${shortValue(cell)}<//></td>`;
   return html`<div class="change-list" tabindex="0" role="group" aria-label="Changes"><table class="folder sides">
     <thead><tr><th scope="col">Key</th><th scope="col">Now</th><th scope="col">Afterwards</th></tr></thead>
     <tbody>${changes.map(
       ({ name, left, right }) => html`<tr key=${name}>
-        <th scope="row">${keyLabel(name)}</th>${side(name, left, "removed")}${side(name, right, "added")}
+        <th scope="row">${keyLabel(name)}</th>
+        ${side(name, left, "removed", "Now")}${side(name, right, "added", "After")}
       </tr>`,
     )}</tbody>
   </table></div>`;

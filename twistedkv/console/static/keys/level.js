@@ -66,10 +66,13 @@ function useSize(name) {
   return { size, isKey, error };
 }
 
-/** @param {{name: string, rights: import("./rights.js").KeyRights}} properties `name` is empty for all keys */
-export function LevelDetail({ name, rights }) {
+/**
+ * @param {{name: string, rights: import("./rights.js").KeyRights, start: number}} properties `name` is empty for all
+ *   keys; `start` is the revision to begin with, or 0
+ */
+export function LevelDetail({ name, rights, start }) {
   const { size, isKey, error } = useSize(name);
-  const [revision, setRevision] = useState(0);
+  const [revision, setRevision] = useState(start);
   const [other, setOther] = useState(/** @type {string | null} */ (null)); // as typed; null unless folders are compared
   const [typed, setTyped] = useState("");
   const [filter, past, otherLabel] = [fromText(useSettled(typed)), useSettled(revision), useSettled(other)];

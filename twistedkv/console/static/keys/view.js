@@ -54,7 +54,8 @@ function noKeys(isRestricted, create) {
 }
 
 /** @param {{path: string}} properties */
-export function View({ path }) {
+export function View({ path: address }) {
+  const [path, revision] = address.split("?"); // at which a folder is shown
   const selected = path === ALL_KEYS ? "" : fromAddress(path);
   const tree = useTree();
   const [prefix, setPrefix] = useState("");
@@ -126,7 +127,12 @@ export function View({ path }) {
     <section class="detail" aria-label="Selection">
       ${path && html`<p class="back"><a href="#/keys">← All keys</a></p>`}
       ${!path && html`<${Overview} />`}
-      ${path && html`<${isLevel ? LevelDetail : KeyDetail} key=${selected} name=${selected} rights=${rights} />`}
+      ${path && !isLevel && html`<${KeyDetail} key=${path} name=${selected} rights=${rights} />`}
+      ${
+        path &&
+        isLevel &&
+        html`<${LevelDetail} key=${address} name=${selected} rights=${rights} start=${Number(revision) || 0} />`
+      }
     </section>
   </div>`;
 }

@@ -71,9 +71,11 @@ function Largest() {
 function lineOf(latest) {
   const { name, revision, change, count, bytes, preview } = latest;
   const value = change !== "deleted" && html`<${Secret} name=${name}>${toText(preview) ?? sizeLabel(bytes)}<//>`;
+  const before = count > 1 && change === "deleted" ? `?${Number(revision) - 1}` : ""; // to bring the folder back
+  const address = `${name ? addressOf(name) : ALL_KEYS}${before}`;
   return html`<li key="${revision} ${change} ${name}" class=${change}>
     <span class="badge ${BADGES[change]}">${change}</span>${" "}
-    <a class="label" href=${name ? addressOf(name) : ALL_KEYS}>${keyLabel(name) || "several folders"}</a>${" "}
+    <a class="label" href=${address}>${keyLabel(name) || "several folders"}</a>${" "}
     <span class="excerpt muted">${count > 1 ? countLabel(count, "key") : value}</span>${" "}
     ${when(latest)}
   </li>`;
