@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 from pathlib import Path
 
-from sqlalchemy import bindparam, make_url
+from sqlalchemy import MetaData, bindparam, make_url
 from sqlalchemy.dialects import postgresql as postgresql_dialect
 from sqlalchemy.schema import CreateIndex, CreateTable
 from twisted.trial.unittest import SynchronousTestCase
@@ -48,9 +48,11 @@ class DialectTests(SynchronousTestCase):
     def test_only_the_head_of_a_key_is_indexed(self) -> None:
         """Only 1,024 bytes of each key are indexed, because an index entry in PostgreSQL can have at most 2,704."""
         dialect = postgresql_dialect.dialect()
-        (index,) = key_revisions.indexes
+        adapted = key_revisions.to_metadata(MetaData())
+        PostgreSQL(make_url("postgresql://host/database")).adapt(adapted)
+        (index,) = adapted.indexes
         self.assertIn("(SUBSTRING(key FROM 1 FOR 1024), revision)", str(CreateIndex(index).compile(dialect=dialect)))
-        table = str(CreateTable(key_revisions).compile(dialect=dialect))
+        table = str(CreateTable(adapted).compile(dialect=dialect))
         self.assertIn("BYTEA", table)
         self.assertNotIn("PRIMARY KEY", table)
 
