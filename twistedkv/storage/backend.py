@@ -249,3 +249,10 @@ class SyncFailedError(BackendError, MustStopError):
 
 class DatabaseUnavailableError(BackendError):
     """The database server cannot be reached, or accepts no connection at the moment."""
+
+
+class DamagedError(BackendError):
+    """The database returned something other than was written to it, or found its own file malformed.
+
+    Repeating the call does not help, and nothing that the database holds can be trusted any more.
+    """
