@@ -273,6 +273,7 @@ class _Checks:
         if not config.max_txn_ops:
             self._warn("max-txn-ops", "is 0: as in etcd, all transactions with operations are rejected")
         self._require("standby", "log-in-storage")
+        self._exclude("encryption-key-file", "encryption-key-command")
         self._exclude("replica", "force-new-cluster")
         self._require_both("peer-client-cert-file", "peer-client-key-file")
         makes_own = config.makes_client_certificates and not config.auto_tls

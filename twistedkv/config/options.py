@@ -115,6 +115,17 @@ class Config:
         "Command that prints the password for --storage, such as a cloud's login token. It runs for each new "
         "connection, without a shell, and must end within 10 seconds. Its output is never logged.",
     )
+    encryption_key_file: str = _member(
+        types.PATH,
+        "Encrypt values and credentials in the database, the log, temporary files and backups. The file has one key in "
+        "each line, as `openssl rand -base64 32` prints it. The first key encrypts, and the others only decrypt. When "
+        "the first key changes, the member encrypts its data again while it serves.",
+    )
+    encryption_key_command: str = _member(
+        types.COMMAND,
+        "Command that prints the keys, instead of --encryption-key-file. It runs at the start and then once a minute, "
+        "without a shell, and must end within 10 seconds. Its output is never logged.",
+    )
     log_in_storage: bool = _member(
         types.BOOL,
         "Also store the write-ahead log, and the CA if the member has generated one, in the database of --storage: "

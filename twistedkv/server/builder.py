@@ -244,7 +244,9 @@ def _build_wal(host: Host, storage: MemberStorage, life: Lifecycle, state: Membe
 
 def _build_cluster(host: Host, storage: MemberStorage, life: Lifecycle, state: MemberState, wal: MemberWAL) -> Cluster:
     node, applier, data_dir = wal.node, state.applier, host.config.data_dir
-    incoming = IncomingSnapshots(data_dir, host.worker, examine_snapshot, host.metrics)
+    incoming = IncomingSnapshots(
+        data_dir, host.worker, examine_snapshot, host.metrics, state.database.keyring is not None
+    )
     replication = Replication(storage.member_id, node, applier, incoming, life, wal.writer.ownership)
     peers = host.connect(replication)
     others = OtherVersions(applier, peers, storage.loaded.meta.get(META_LATER_MEMBERS, b""))

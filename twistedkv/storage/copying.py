@@ -43,6 +43,11 @@ def hash_database(backend: Backend, progress: OnRow, with_times: bool = True) ->
     return content.digest()
 
 
+def batches_of(backend: Backend) -> Iterator[Batch]:
+    """The whole content of a database, as :meth:`Backend.replace` takes it."""
+    return _Content(backend, lambda done, total: None).batches()
+
+
 def is_empty(backend: Backend) -> bool:
     """Whether a database has no records and no rows."""
     return not backend.scan(0, _LAST, 1) and not any(backend.records(bucket) for bucket in Bucket)

@@ -12,15 +12,16 @@ import hashlib
 import shutil
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, closing, contextmanager, suppress
+from io import BufferedReader
 from pathlib import Path
-from typing import Final
+from typing import Final, cast
 
 from twistedkv.app.data.directory import DATABASE_NAME, LOCK_NAME, DataDirectory, DataDirectoryError, is_ours
 from twistedkv.app.data.kine import open_kine, storage_url
 from twistedkv.app.data.urls import former_storage, open_backend, record_storage, storage_place, without_password
 from twistedkv.app.data.wal import choose_location, find_wal, location_in
 from twistedkv.config.options import Config
-from twistedkv.privatefiles import make_directory, sync_directory
+from twistedkv.privatefiles import make_directory, replace_file, sync_directory
 from twistedkv.server.bootstrap.founding import Founding, check_advertised, check_named, new_cluster
 from twistedkv.server.etcdfiles.database import ClusterPart, SnapshotDamagedError
 from twistedkv.server.etcdfiles.datadir import read_member
@@ -31,6 +32,11 @@ from twistedkv.server.snapshot.restore import META_ORIGIN, Source, begin_anew, w
 from twistedkv.state.apply import META_APPLIED_INDEX
 from twistedkv.storage.backend import Backend, BackendError, Bucket, DatabaseInUseError, TimedBackend
 from twistedkv.storage.copying import OnRow, copy_database, hash_database, is_empty
+from twistedkv.storage.encryption.database import encrypted, needed_keys, with_keyring
+from twistedkv.storage.encryption.scratch import open_content
+from twistedkv.storage.encryption.sources import keyring_of
+from twistedkv.storage.encryption.streams import AUTHORITY_FILES
+from twistedkv.storage.keyring import Keyring
 from twistedkv.storage.sql.backend import SQLBackend
 from twistedkv.storage.wal.base import WALLocation
 from twistedkv.storage.wal.directory import WALDirectory
@@ -42,7 +48,14 @@ _ALLOWED: Final = {"pki", "fixtures", "lost+found", LOCK_NAME}
 
 
 def restore_member(
-    config: Config, snapshot: Path, wal_dir: Path | None, *, check_hash: bool, bump_revision: int, progress: OnProgress
+    config: Config,
+    snapshot: Path,
+    wal_dir: Path | None,
+    *,
+    check_hash: bool,
+    bump_revision: int,
+    progress: OnProgress,
+    authority: Mapping[str, str] | None = None,
 ) -> None:
     """Create the data of a new cluster's member from a snapshot. After an error nothing is left.
 
@@ -53,6 +66,7 @@ def restore_member(
             the member also finds the WAL without that option.
         bump_revision: see :meth:`~twistedkv.server.etcdfiles.database.EtcdFile.batches`.
         progress: called while the file is checked, and again while it is converted.
+        authority: the files of the CA in an encrypted backup. The member gets them, unless it has a CA.
 
     Raises:
         BootstrapError: the cluster does not include this member.
@@ -66,7 +80,16 @@ def restore_member(
     with open_etcd_file(snapshot) as file:
         founding, cluster = begin_anew(founding, file, bump_revision)
         _create_member(
-            config, wal_path, _hash_of(snapshot), file, cluster, founding, bump_revision, progress, link=True
+            config,
+            wal_path,
+            _hash_of(snapshot),
+            file,
+            cluster,
+            founding,
+            bump_revision,
+            progress,
+            link=True,
+            authority=authority,
         )
 
 
@@ -143,7 +166,12 @@ def defragment(config: Config) -> None:
 
 
 def copy_storage(
-    source: str, target: str, data_dir: Path | None, progress: OnRow, password_commands: tuple[str, str] = ("", "")
+    source: str,
+    target: str,
+    data_dir: Path | None,
+    progress: OnRow,
+    password_commands: tuple[str, str] = ("", ""),
+    keyring: Keyring | None = None,
 ) -> tuple[str, bool]:
     """Copy a stopped member's database to an empty one, and compare them. After an error the target is still empty.
 
@@ -154,6 +182,7 @@ def copy_storage(
         data_dir: where to create the WAL; by default in the target. Only if the source has a WAL.
         progress: called while the data is copied, and again while the copy is read.
         password_commands: for the source and for the target.
+        keyring: for an encrypted WAL. The other data is copied as it is.
 
     Returns:
         The SHA-256 of the data, in hexadecimal digits, and whether the target also has the WAL.
@@ -174,15 +203,17 @@ def copy_storage(
             pass
     with ExitStack() as opened:
         contents = wal = None
-        old_wal, new_wal = location_in(old), location_in(new)
+        old_wal, new_wal = (with_keyring(location_in(each), keyring) for each in (old, new))
         if old_wal is not None and old_wal.exists():
             if data_dir is None and new_wal is None:
                 raise BackendError(f"{place} cannot store the Raft log that is in {origin}; add --data-dir=DIR for it")
-            wal = opened.enter_context(_new_wal(data_dir)) if data_dir is not None else new_wal
+            wal = opened.enter_context(_new_wal(data_dir, keyring)) if data_dir is not None else new_wal
             contents = opened.enter_context(_wal_contents(old_wal, origin))  # first, as at the start of a member
         elif data_dir is not None:
             raise BackendError(f"{origin} has no Raft log; leave out --data-dir, and keep the member's data directory")
         opened.enter_context(_opened(old, origin))
+        if keyring is not None:
+            needed_keys(old.records(Bucket.META), keyring)
         # A member that was killed within its first second has everything in the WAL.
         if contents is None and META_APPLIED_INDEX not in old.records(Bucket.META):
             raise BackendError(f"{origin}: no member has its data here")
@@ -239,10 +270,10 @@ def _wal_contents(location: WALLocation, name: str) -> Iterator[Recovered]:
 
 
 @contextmanager
-def _new_wal(data_dir: Path) -> Iterator[WALLocation]:
+def _new_wal(data_dir: Path, keyring: Keyring | None) -> Iterator[WALLocation]:
     """Lock a data directory, in which the block creates a WAL."""
     with _kept_if_complete(data_dir, is_ours), _locked(data_dir):
-        yield WALDirectory(data_dir / "wal", Disk())
+        yield WALDirectory(data_dir / "wal", Disk(), keyring)
 
 
 @contextmanager
@@ -272,9 +303,9 @@ def _plan_cluster(config: Config, wal_dir: Path | None) -> tuple[Founding, Path]
 
 
 def _hash_of(path: Path) -> hashlib._Hash:
-    with path.open("rb") as content:
+    with open_content(path) as content:
         content.seek(0)  # on some systems, a path in /dev/fd shares its position
-        return hashlib.file_digest(content, "sha256")
+        return hashlib.file_digest(cast(BufferedReader, content), "sha256")
 
 
 def _create_member(
@@ -288,6 +319,7 @@ def _create_member(
     progress: OnProgress,
     *,
     link: bool = False,
+    authority: Mapping[str, str] | None = None,
 ) -> None:
     """Create the directories, the database and the WAL, or what an earlier attempt has left to do.
 
@@ -310,7 +342,7 @@ def _create_member(
         meta, storage = backend.records(Bucket.META), without_password(config.storage)
         if META_APPLIED_INDEX in meta and not (_is_unused(meta) and meta[META_MEMBER] == b"%x" % founding.member_id):
             raise BackendError(f"{storage} already has the data of a member")
-        directory = WALDirectory(wal_path, Disk())
+        directory = WALDirectory(wal_path, Disk(), getattr(backend, "keyring", None))
         location = choose_location(config, backend, directory)
         existing = find_wal(location, directory)
         if existing is not None:
@@ -320,6 +352,11 @@ def _create_member(
         record_storage(config.data_dir, config.storage)
         if link and location is directory and usual.resolve() != wal_path.resolve() and not usual.exists():
             _link(usual, wal_path)
+        home = config.own_certificates_directory
+        if authority and not (home / "ca.crt").exists():
+            make_directory(home)
+            for name in AUTHORITY_FILES:
+                replace_file(home / name, authority[name].encode("latin-1"))
         if existing is None:
             write_member(file, cluster, founding, backend, location, bump_revision, origin, progress)
 
@@ -355,7 +392,8 @@ def _names_of(wal_path: Path) -> tuple[str, str]:
 @contextmanager
 def _database(config: Config) -> Iterator[Backend]:
     """Open the database, with a lock on the data directory."""
-    with _locked(config.data_dir), closing(open_backend(config.storage, config.storage_password_command)) as backend:
+    backend = encrypted(open_backend(config.storage, config.storage_password_command), keyring_of(config))
+    with _locked(config.data_dir), closing(backend):
         backend.open()
         yield backend
 

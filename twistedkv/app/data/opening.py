@@ -29,6 +29,8 @@ from twistedkv.server.snapshot.load import load_state
 from twistedkv.state.apply import Loaded
 from twistedkv.storage.backend import BackendError
 from twistedkv.storage.capabilities import Capabilities
+from twistedkv.storage.encryption.database import encrypted, with_keyring
+from twistedkv.storage.encryption.sources import keyring_of
 from twistedkv.storage.wal.base import DurableWAL, WALLocation
 from twistedkv.storage.wal.directory import WALDirectory
 from twistedkv.storage.wal.disk import Disk, UnsafeDisk
@@ -110,16 +112,19 @@ class StorageService(Service):
                     self._give_up.cancel()
 
     async def _open(self) -> None:
-        config, backend, preloader = self._config, self._backend, self._preloader
+        config, preloader = self._config, self._preloader
+        keyring = await self.worker.run(keyring_of, config)
+        backend = encrypted(self._backend, keyring)
         disk = Disk()
         if config.unsafe_no_fsync and config.log_in_storage:
             _log.warn("--unsafe-no-fsync has no effect, because the log is in the database")
         elif config.unsafe_no_fsync:
             _log.warn("--unsafe-no-fsync: a power cut will lose acknowledged writes and may damage the log")
             disk = UnsafeDisk()
-        directory = WALDirectory(config.wal_directory, disk, skip_damaged_end=config.force_new_cluster)
+        directory = WALDirectory(config.wal_directory, disk, keyring, skip_damaged_end=config.force_new_cluster)
         with self._while_loading():
             location = await self.wal_worker.run(choose_location, config, backend, directory)
+            with_keyring(location, keyring)
             place = await self.wal_worker.run(find_wal, location, directory)
             if place is not None:
                 # Before the database, because this ends the session of a suspended process, which still locks it.

@@ -51,8 +51,10 @@ from twistedkv.server.persistence.worker import StorageWorker
 from twistedkv.server.tasks.background import BackgroundTasks, peer_site
 from twistedkv.server.tasks.backup import AutoBackup
 from twistedkv.server.tasks.collector import MemberMetrics
+from twistedkv.server.tasks.encryption import KeyChanger
 from twistedkv.server.tasks.shipping import Shipper
 from twistedkv.state.cluster.versions import WAL_VERSION
+from twistedkv.storage.encryption.database import EncryptedBackend
 from twistedkv.turns import Slicer
 
 _MAX_UNCOMMITTED_BYTES: Final = 64 << 20  # of proposals in a leader's log; further proposals wait for a commit
@@ -175,6 +177,9 @@ async def start_member(
     if config.audit_log:
         tree.add("audit-log", audit_log := AuditLogService(config.audit_log))
         audit = Audit(metrics, applier, audit_log.write, wall_time)
+    if isinstance(contents.backend, EncryptedBackend):
+        tree.add("encryption", changer := KeyChanger(member, contents.backend, StorageWorker(reactor)))
+        metrics.include(changer)
     backup = AutoBackup(member, StorageWorker(reactor)) if config.backup_dir else None
     if backup is not None:  # before the ports, so that it stops after the last write
         tree.add("shipping", shipper := Shipper(member, StorageWorker(reactor), backup.check_changes))

@@ -18,6 +18,8 @@ from twistedkv.app.pki.options import why_not_managed
 from twistedkv.config.options import Config
 from twistedkv.reactor import Reactor
 from twistedkv.storage.backend import BackendError
+from twistedkv.storage.encryption.sources import keyring_of
+from twistedkv.storage.keyring import MissingKeyError
 
 # Short, because a clock that was wrong at the start makes invalid certificates, and is often corrected soon after.
 _RENEWAL_S: Final = 3600.0
@@ -61,7 +63,7 @@ class CertificatesService(Service):
 
         def prepare() -> Config:
             check_wal_was_moved(config, database)
-            with shared_authority(database, config.own_certificates_directory):
+            with shared_authority(database, config.own_certificates_directory, keyring_of(config)):
                 return with_own_certificates(config)
 
         is_waiting = False
@@ -72,7 +74,7 @@ class CertificatesService(Service):
                 database.interrupt()  # the process cannot end while that thread waits for the server
                 raise
             except BackendError as error:
-                if not config.standby:
+                if not config.standby or isinstance(error, MissingKeyError):
                     raise
                 if not is_waiting:
                     is_waiting = True
@@ -103,7 +105,7 @@ async def share_authority(config: Config, reactor: Reactor) -> None:
     from twistedkv.app.pki.shared import shared_authority  # rarely used
 
     def share() -> None:
-        with shared_authority(database, directory):
+        with shared_authority(database, directory, keyring_of(config)):
             ensure_certificates(directory, days=365 * config.self_signed_cert_validity)
 
     try:

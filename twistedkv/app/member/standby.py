@@ -6,8 +6,9 @@ ended, and when it has heard nothing from it for some seconds; see :mod:`twisted
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from enum import Enum
+from functools import partial
 from typing import Final
 
 from twisted.application.service import Service
@@ -31,8 +32,10 @@ from twistedkv.server.persistence.worker import StorageWorker
 from twistedkv.server.repeatederror import RepeatedError
 from twistedkv.state.apply import META_INSTALLED
 from twistedkv.storage.backend import BackendError
+from twistedkv.storage.encryption.database import PLAIN, needed_keys, open_rows
+from twistedkv.storage.encryption.sources import keyring_of
 from twistedkv.storage.sql.log.dialect import MemberLock
-from twistedkv.storage.sql.log.keyreplica import KeyReplica
+from twistedkv.storage.sql.log.keyreplica import Decrypt, KeyReplica
 from twistedkv.storage.sql.log.lockmonitor import LockMonitor
 
 CHECK_INTERVAL_S: Final = 0.5
@@ -70,8 +73,13 @@ class StandbyService(Service):
         self._ports = ports
         self._metrics = metrics
         self._on_waiting = on_waiting
-        self._replica = KeyReplica(database, config.value_cache_bytes, META_INSTALLED)
+        self._replica = KeyReplica(database, config.value_cache_bytes, META_INSTALLED, self._decryption)
         self._standby = Standby(LockMonitor(database), StorageWorker(reactor), reactor, self._begin_waiting)
+
+    def _decryption(self, meta: Mapping[bytes, bytes]) -> Decrypt:
+        keyring = keyring_of(self._config)  # again, because the active process may have got a new key
+        allows_plain = PLAIN in needed_keys(meta, keyring)
+        return list if keyring is None else partial(open_rows, keyring, allows_plain)
 
     def startService(self) -> Deferred[None]:
         """The Deferred fires when this process must serve the member."""

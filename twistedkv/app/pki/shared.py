@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from cryptography import x509
 from sqlalchemy import delete, insert, select
@@ -25,14 +25,21 @@ from twistedkv.privatefiles import make_directory, replace_file
 from twistedkv.protocols.tls.certificates import common_name
 from twistedkv.protocols.tls.issued import CA_NAME, is_our_authority
 from twistedkv.storage.backend import BackendError
+from twistedkv.storage.encryption.rewriting import open_authority, seal_authority
+from twistedkv.storage.keyring import Keyring
 from twistedkv.storage.sql.log.dialect import LogDialect
 from twistedkv.storage.sql.schema import authority, has_own_table, has_schema
 
 STATEMENT_TIMEOUT_S: Final = 10
 
 
+class _Stored(NamedTuple):
+    certificate: bytes
+    key: bytes
+
+
 @contextmanager
-def shared_authority(database: LogDialect, directory: Path) -> Iterator[None]:
+def shared_authority(database: LogDialect, directory: Path, keyring: Keyring | None = None) -> Iterator[None]:
     """Run the block with the CA from the database in ``directory``. If there is none, store the one that it creates.
 
     If several processes do this at the same time, the first one creates the CA. A CA whose key is not in the directory
@@ -54,7 +61,8 @@ def shared_authority(database: LogDialect, directory: Path) -> Iterator[None]:
             has_schema(connection)  # so that nothing is created in the database of another program
             if not has_own_table(connection, authority.name, authority.c.keys()):
                 database.create_tables(connection, [authority])
-            stored = connection.execute(select(authority)).fetchone()
+            row = connection.execute(select(authority)).fetchone()
+            stored = None if row is None else _Stored(row.certificate, open_authority(keyring, row.key))
             own = _age(certificate.read_bytes() if certificate.exists() else b"")
             theirs = _age(b"" if stored is None else stored.certificate)
             if stored is not None and (not certificate.exists() or theirs > own):
@@ -71,7 +79,7 @@ def shared_authority(database: LogDialect, directory: Path) -> Iterator[None]:
             if certificate.exists() and (used := (certificate.read_bytes(), key.read_bytes())) != stored:
                 database.prepare_tables(connection)  # or, in PostgreSQL, a publication would prevent the deletion
                 connection.execute(delete(authority))
-                connection.execute(insert(authority).values(used))
+                connection.execute(insert(authority).values((used[0], seal_authority(keyring, used[1]))))
     except (ImportError, SQLAlchemyError) as error:  # ImportError: the driver is not installed
         raise BackendError(database.explain(error)) from error
 

@@ -6,18 +6,18 @@ Sources: etcd ``etcdctl/ctlv3/command/snapshot_command.go``, ``etcdutl/etcdutl/{
 from __future__ import annotations
 
 import sys
-import tempfile
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager, nullcontext
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import TYPE_CHECKING, BinaryIO
+from typing import IO, TYPE_CHECKING
 
 import click
 
 from twistedkv.cli.arguments import (
     exact_arguments,
     ignored_timeout_option,
+    key_options,
     log_in_storage_option,
     password_command_option,
     storage_option,
@@ -37,6 +37,7 @@ if TYPE_CHECKING:
     from twistedkv.client.transport.endpoints import Endpoint
     from twistedkv.pb.rpc_pb2 import ResponseHeader
     from twistedkv.server.backup.replay import Rebuilt
+    from twistedkv.storage.keyring import Keyring
 
 _BUCKET = "s3://"
 
@@ -58,7 +59,8 @@ def snapshot() -> None:
     callback=lambda context, parameter, text: text if text is None else _retention(text),
     help="Treat FILE as a directory: add a backup, and keep the newest N. 24,7d,4w also keeps days and weeks.",
 )
-def save(file: str, keep: Retention | None) -> None:
+@key_options
+def save(file: str, keep: Retention | None, **keys: str) -> None:
     """Save the data of a server to FILE, to s3://BUCKET/PREFIX, or to standard output if FILE is "-".
 
     FILE appears only when the snapshot is complete. With several --endpoints, saves the data of the most up-to-date
@@ -71,12 +73,16 @@ def save(file: str, keep: Retention | None) -> None:
     if keep is None and file != STREAM and Path(file).is_dir():
         advice = f"add --keep N to keep the newest N backups there, or name a file, such as {Path(file) / 'backup.db'}"
         raise CommandError(f"{file} is a directory", Status.INTERRUPTED, hint=advice)  # etcdctl's status
+    keyring = keyring_from(keys)
     try:
         if keep is not None or file.startswith(_BUCKET):
-            _save_to_place(file, keep)
+            _save_to_place(file, keep, keyring)
             return
         with open_output(file) as output:
-            version = run_connected(lambda channel: _save_newest(channel, output))
+            if keyring is None:
+                version = run_connected(lambda channel: _save_newest(channel, output))
+            else:
+                version = _save_encrypted(output, keyring)
     except BrokenPipeError:  # the reader of standard output has exited
         raise
     except OSError as error:
@@ -106,19 +112,32 @@ def _show_saved(name: str, version: str) -> None:
     write_lines([f"Snapshot saved at {name}", *([f"Server version {version}"] if version else ())])
 
 
-async def _save_newest(channel: Channel, file: BinaryIO) -> str:
+async def _save_newest(channel: Channel, file: IO[bytes]) -> str:
     """Write a snapshot of the server with the newest data to ``file``, and return the server's version."""
     async with channel.only(await _choose_server(channel)) as server:
         return await _download(server, file)
 
 
-def _save_to_place(where: str, keep: Retention | None) -> None:
+def _save_encrypted(output: IO[bytes], keyring: Keyring) -> str:
+    from twistedkv.server.backup.place import parts_of
+    from twistedkv.storage.encryption.scratch import temporary_file
+    from twistedkv.storage.encryption.streams import sealed_stream
+
+    with temporary_file(is_encrypted=True) as file:
+        version = run_connected(lambda channel: _save_newest(channel, file))
+        file.seek(0)
+        output.writelines(sealed_stream(keyring, parts_of(file), {}))
+    return version
+
+
+def _save_to_place(where: str, keep: Retention | None, keyring: Keyring | None) -> None:
     """Add a snapshot with the name of an automatic backup to a place, or save it as one object of a bucket."""
     from twistedkv.admin.servers import get_status
     from twistedkv.server.backup.archive import Archive, Backup
     from twistedkv.server.backup.place import BackupError, parts_of
     from twistedkv.server.etcdfiles.saved import revision_of
     from twistedkv.server.snapshot.load import open_etcd_file
+    from twistedkv.storage.encryption.scratch import temporary_file
 
     async def download(channel: Channel) -> tuple[ResponseHeader, str]:
         async with channel.only(await _choose_server(channel)) as server:
@@ -126,13 +145,13 @@ def _save_to_place(where: str, keep: Retention | None) -> None:
 
     folder, _, name = (where, "", "") if _is_place(where) else where.rpartition("/")
     # The name has the series, which only the complete snapshot tells.
-    with tempfile.TemporaryFile(dir=None if where.startswith(_BUCKET) else where) as file:
+    with temporary_file(keyring is not None, None if where.startswith(_BUCKET) else where) as file:
         taken_s = datetime.now(UTC).timestamp()
         header, version = run_connected(download)
         done_s = datetime.now(UTC).timestamp()
         file.flush()
         with file_errors(Status.INTERRUPTED), open_etcd_file(Path(f"/dev/fd/{file.fileno()}")) as saved:
-            archive = Archive(folder)
+            archive = Archive(folder, keyring)
             ids = f"{header.member_id:x}", f"{header.cluster_id:x}"
             backup = Backup(taken_s, revision_of(saved), name, *ids, saved.series)
             file.seek(0)
@@ -159,7 +178,7 @@ async def _choose_server(channel: Channel) -> Endpoint:
     return endpoint
 
 
-async def _download(server: Channel, file: BinaryIO) -> str:
+async def _download(server: Channel, file: IO[bytes]) -> str:
     """Write a snapshot of this server to ``file``, and return the server's version."""
     from twistedkv.client import methods
     from twistedkv.client.kv.snapshots import checked_pieces
@@ -206,7 +225,8 @@ def list_spans(place: str) -> None:
 @exact_arguments("FILE", "snapshot status requires exactly one argument")
 @_skip_hash_check_option
 @ignored_timeout_option
-def snapshot_status(file: str, skip_hash_check: bool) -> None:
+@key_options
+def snapshot_status(file: str, skip_hash_check: bool, **keys: str) -> None:
     """Verify that a snapshot can be restored, and show its hash, revision, number of keys, size and version.
 
     If FILE is a directory or s3://BUCKET/PREFIX, this checks the newest snapshot there.
@@ -215,7 +235,7 @@ def snapshot_status(file: str, skip_hash_check: bool) -> None:
     from twistedkv.server.snapshot.load import open_etcd_file
     from twistedkv.server.snapshot.restore import try_restore
 
-    with file_errors(), snapshot_input(file) as path, progress("Reading") as report:
+    with file_errors(), snapshot_input(file, keyring_from(keys)) as path, progress("Reading") as report:
         if not skip_hash_check:
             verify_checksum(path, report)
         with open_etcd_file(path) as opened:
@@ -252,6 +272,7 @@ def snapshot_status(file: str, skip_hash_check: bool) -> None:
 @click.option("--mark-compacted", is_flag=True, help="Mark old revisions as compacted. Required by --bump-revision.")
 @click.option("--initial-memory-map-size", metavar="N", type=int, help="Ignored; the database is not memory-mapped.")
 @ignored_timeout_option
+@key_options
 def restore(
     file: str,
     at: str | None,
@@ -294,13 +315,16 @@ def restore(
     target, found = Target(None if at is None else _time_ms(at), rev, index), None
     with file_errors(), ExitStack() as opened:
         config = load_config(options, {})
+        keyring, authority = keyring_from(flags), dict[str, str]()
         if _is_place(file):
+            archive = Archive(file, keyring)
+            authority = archive.authority
             with progress("Replaying") as report:
-                found = opened.enter_context(rebuilt(Archive(file), target, series, config, report))
+                found = opened.enter_context(rebuilt(archive, target, series, config, report))
             # Members that were restored to different moments get different cluster IDs, and so refuse each other.
             token = f"{config.initial_cluster_token}-{found.series}-{found.moment.last or found.moment.time_ms}"
             config = load_config(options | {"initial-cluster-token": token}, {})
-        path = found.path if found else opened.enter_context(snapshot_input(file))
+        path = found.path if found else opened.enter_context(snapshot_input(file, keyring, authority))
         report = opened.enter_context(progress("Restoring"))
         restore_member(
             config,
@@ -309,6 +333,7 @@ def restore(
             check_hash=not (skip_hash_check or found),
             bump_revision=bump_revision,
             progress=report,
+            authority=authority,
         )
     start = "" if WAL.exists(config.wal_directory) else f"; start the member with --wal-dir={wal_dir}"
     if log_in_storage:
@@ -339,12 +364,13 @@ def _show_moment(found: Rebuilt) -> None:
 @exact_arguments("FILE", "accepts 1 arg(s), received {}", Status.ERROR)
 @click.option("--rev", metavar="REVISION", type=int, default=0, help="Last revision to hash.  [default: all]")
 @ignored_timeout_option
-def hashkv(file: str, rev: int) -> None:
+@key_options
+def hashkv(file: str, rev: int, **keys: str) -> None:
     """Print the hash of the keys and their history in a snapshot, to compare it with other members."""
     from twistedkv.server.etcdfiles.saved import hash_kv_of
     from twistedkv.server.snapshot.load import open_etcd_file
 
-    with file_errors(), snapshot_input(file) as path, open_etcd_file(path) as opened:
+    with file_errors(), snapshot_input(file, keyring_from(keys)) as path, open_etcd_file(path) as opened:
         found = hash_kv_of(opened, rev)
     _show_row(
         ("hash", "hash", "Hash", found.hash, str(found.hash)),
@@ -370,16 +396,34 @@ def _show_row(*columns: tuple[str, str, str, object, str]) -> None:
     show(None, [", ".join(texts)], value, zip(fields, values, strict=True), (titles, [texts]))
 
 
+def keyring_from(options: Mapping[str, str]) -> Keyring | None:
+    """The keys that the options of :func:`key_options` name."""
+    file, command = options["encryption_key_file"], options["encryption_key_command"]
+    if not (file or command):
+        return None
+    from twistedkv.storage.encryption.sources import read_keyring
+
+    with file_errors():
+        return read_keyring(file, command)
+
+
 @contextmanager
-def snapshot_input(name: str) -> Iterator[Path]:
-    """The path of the plain snapshot in a file, an object, standard input (``-``), or of the newest one in a place."""
+def snapshot_input(
+    name: str, keyring: Keyring | None = None, authority: dict[str, str] | None = None
+) -> Iterator[Path]:
+    """The path of the plain snapshot in a file, an object, standard input (``-``), or of the newest one in a place.
+
+    Args:
+        authority: gets the files of the CA in an encrypted snapshot.
+    """
     from twistedkv.server.backup.archive import Archive
     from twistedkv.server.backup.replay import fetched
     from twistedkv.server.etcdfiles.packed import unpacked
 
     if _is_place(name) or name.startswith(_BUCKET):
         folder, _, newest = (name, "", "") if _is_place(name) else name.rpartition("/")
-        archive = Archive(folder)
+        archive = Archive(folder, keyring)
+        archive.authority = {} if authority is None else authority
         if not newest:
             if not (backups := archive.backups()):
                 raise CommandError(f"{archive.place} has no snapshot")
@@ -389,7 +433,11 @@ def snapshot_input(name: str) -> Iterator[Path]:
             yield path
         return
     opened = nullcontext(sys.stdin.buffer) if name == STREAM else open(name, "rb")  # noqa: SIM115 - closed below
-    with opened as file, unpacked(file, "the input" if name == STREAM else name) as path, _database_errors(path):
+    with (
+        opened as file,
+        unpacked(file, "the input" if name == STREAM else name, keyring, authority) as path,
+        _database_errors(path),
+    ):
         yield path
 
 

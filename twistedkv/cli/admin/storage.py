@@ -7,8 +7,14 @@ from pathlib import Path
 
 import click
 
-from twistedkv.cli.admin.snapshot import file_errors, snapshot_input
-from twistedkv.cli.arguments import exact_arguments, log_in_storage_option, password_command_option, storage_option
+from twistedkv.cli.admin.snapshot import file_errors, keyring_from, snapshot_input
+from twistedkv.cli.arguments import (
+    exact_arguments,
+    key_options,
+    log_in_storage_option,
+    password_command_option,
+    storage_option,
+)
 from twistedkv.cli.command import Group
 from twistedkv.cli.failures import CommandError, Status
 from twistedkv.cli.output import write_lines
@@ -29,6 +35,7 @@ def storage() -> None:
 @storage_option
 @password_command_option
 @log_in_storage_option
+@key_options
 @click.option("--wal-dir", metavar="DIR", help="etcd's --wal-dir; for a snapshot, where to create the write-ahead log.")
 def import_data(
     arguments: tuple[str, ...],
@@ -37,6 +44,7 @@ def import_data(
     storage_password_command: str,
     log_in_storage: bool,
     wal_dir: str | None,
+    **keys: str,
 ) -> None:
     """Convert the data directory of a stopped etcd member (3.4 to 3.7) into the new data directory TO.
 
@@ -65,6 +73,7 @@ def import_data(
                 "storage": storage,
                 "storage-password-command": storage_password_command,
                 "log-in-storage": str(log_in_storage),
+                **{name.replace("_", "-"): value for name, value in keys.items() if value},
             },
             {},
         )
@@ -73,8 +82,11 @@ def import_data(
         elif Path(source).is_dir():
             import_member(config, Path(source), log, report)
         else:
-            with snapshot_input(source) as path:
-                restore_member(config, path, log, check_hash=True, bump_revision=0, progress=report)
+            authority: dict[str, str] = {}
+            with snapshot_input(source, keyring_from(keys), authority) as path:
+                restore_member(
+                    config, path, log, check_hash=True, bump_revision=0, progress=report, authority=authority
+                )
     click.echo(f"Imported {origin} to {target}", err=True)
 
 
@@ -85,8 +97,14 @@ def import_data(
 )
 @click.option("--from-password-command", metavar="COMMAND", default="", help="Command that prints FROM's password.")
 @click.option("--storage-password-command", metavar="COMMAND", default="", help="Command that prints TO's password.")
+@key_options
 def copy(
-    source: str, target: str, data_dir: str | None, from_password_command: str, storage_password_command: str
+    source: str,
+    target: str,
+    data_dir: str | None,
+    from_password_command: str,
+    storage_password_command: str,
+    **keys: str,
 ) -> None:
     """Copy a stopped member's data to another database.
 
@@ -101,7 +119,9 @@ def copy(
 
     with file_errors(), progress("Copying", "revisions") as report:
         place = Path(data_dir) if data_dir else None
-        digest, has_wal = copy_storage(source, target, place, report, (from_password_command, storage_password_command))
+        digest, has_wal = copy_storage(
+            source, target, place, report, (from_password_command, storage_password_command), keyring_from(keys)
+        )
     shown, complete = shown_storage(target)
     password = "" if complete else " (add the password)"
     log = f"{shlex.quote(f'--data-dir={data_dir}')}" if data_dir else "its data directory"
@@ -114,7 +134,8 @@ def copy(
 @storage.command(example="storage check sqlite:////var/lib/twistedkv/twistedkv.db")
 @exact_arguments("URL", "storage check needs the URL of a database")
 @password_command_option
-def check(url: str, storage_password_command: str) -> None:
+@key_options
+def check(url: str, storage_password_command: str, **keys: str) -> None:
     """Check a member's database, and explain repairs.
 
     URL is the value of the member's option --storage. A write-ahead log in the database is checked, too. The database
@@ -126,7 +147,7 @@ def check(url: str, storage_password_command: str) -> None:
 
     name, faults = without_password(url), Faults()
     with file_errors(), progress("Checking", "revisions") as report:
-        content = check_database(name, open_backend(url, storage_password_command), faults, report)
+        content = check_database(name, open_backend(url, storage_password_command), faults, report, keyring_from(keys))
     if faults.count:
         write_lines(faults.lines())
         raise CommandError(f"{name} has {faults.count:,} fault{'s' if faults.count > 1 else ''}")

@@ -17,13 +17,16 @@ from __future__ import annotations
 import re
 import zlib
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from twistedkv.config.types import Retention
 from twistedkv.server.backup.bucket import SCHEME, Bucket
-from twistedkv.server.backup.place import INCOMPLETE, PART_BYTES, BackupError, Directory, Place
+from twistedkv.server.backup.place import INCOMPLETE, PART_BYTES, BackupError, Directory, Place, explained
+from twistedkv.storage.encryption.streams import AUTHORITY_FILES, opened_stream, sealed_stream
+from twistedkv.storage.keyring import Keyring, MissingKeyError
 
 _TIME: Final = "%Y%m%dT%H%M%SZ"
 _SNAPSHOT: Final = re.compile(
@@ -83,25 +86,44 @@ class Archive:
     """The backups in a directory, or at an ``s3://`` URL. Other objects there are ignored.
 
     All methods raise :class:`BackupError`.
+
+    Args:
+        keyring: encrypts what is written. Objects without encryption can still be read.
+        certificates: the directory with the CA that encrypted snapshots include.
     """
 
-    def __init__(self, where: str) -> None:
+    def __init__(self, where: str, keyring: Keyring | None = None, certificates: Path | None = None) -> None:
+        self.keyring = keyring
+        self.authority: dict[str, str] = {}  # the files of the CA in the snapshot that was read last
+        self._certificates = certificates
         self.place: Place = Bucket(where) if where.startswith(SCHEME) else Directory(Path(where))
         self._ending = ".db" + (_COMPRESSED if where.startswith(SCHEME) else "")
 
     # --- the content of every object passes through these two methods -------------------------------------
 
     def write(self, name: str, parts: Iterable[bytes]) -> None:
-        """Store an object, compressed if its name says so."""
-        self.place.write(name, _compressed(parts) if name.endswith(_COMPRESSED) else parts)
+        """Store an object, compressed if its name says so, and then encrypted."""
+        parts = _compressed(parts) if name.endswith(_COMPRESSED) else parts
+        if self.keyring is not None:
+            parts = sealed_stream(self.keyring, parts, self._read_authority() if _SNAPSHOT.fullmatch(name) else {})
+        self.place.write(name, parts)
 
     def read(self, name: str) -> Iterator[bytes]:
         """The content that :meth:`write` was given. Damage may show only after the last part."""
-        parts = self.place.read(name)
+        parts = opened_stream(self.keyring, self.place.read(name), f"{self.place}/{name}", self.authority)
         try:
             yield from _decompressed(parts) if name.endswith(_COMPRESSED) else parts
-        except zlib.error as error:
+        except MissingKeyError as error:
+            raise BackupError(str(error)) from error
+        except (zlib.error, ValueError) as error:
             raise BackupError(f"{self.place}/{name} is damaged: {error}") from error
+
+    def _read_authority(self) -> dict[str, str]:
+        """Nothing if the member has no CA of its own, or lacks its key."""
+        if (home := self._certificates) is not None:
+            with explained(home), suppress(FileNotFoundError):
+                return {name: (home / name).read_text("latin-1") for name in AUTHORITY_FILES}
+        return {}
 
     # --- snapshots and changes ---------------------------------------------------------------------------
 

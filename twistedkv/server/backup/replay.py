@@ -39,6 +39,8 @@ from twistedkv.state.v2.errors import V2Error
 from twistedkv.state.v2.records import load_store, record_changes, records_of
 from twistedkv.state.v2.requests import decode_entry
 from twistedkv.storage.backend import Backend, Bucket
+from twistedkv.storage.encryption.database import encrypted
+from twistedkv.storage.encryption.scratch import temporary_file
 from twistedkv.storage.mvcc.fetching import Query
 from twistedkv.storage.sql.backend import SQLBackend
 from twistedkv.storage.sql.sqlite import SQLite
@@ -59,7 +61,7 @@ class Rebuilt(NamedTuple):
 @contextmanager
 def fetched(archive: Archive, name: str, progress: OnProgress) -> Iterator[Path]:
     """The content of an object in a temporary file without a name."""
-    with tempfile.TemporaryFile() as file:
+    with temporary_file(archive.keyring is not None) as file:
         for part in archive.read(name):
             file.write(part)
             progress(file.tell(), 0)
@@ -91,7 +93,8 @@ def rebuilt(archive: Archive, target: Target, series: str, config: Config, progr
             yield Rebuilt(path, span.series, moment, False)
             return
         directory = Path(temporary.enter_context(tempfile.TemporaryDirectory(prefix="twistedkv-restore-")))
-        backend = temporary.enter_context(closing(SQLBackend(SQLite(URL.create("sqlite", database=f"{directory}/db")))))
+        database = SQLBackend(SQLite(URL.create("sqlite", database=f"{directory}/db")))
+        backend = temporary.enter_context(closing(encrypted(database, archive.keyring)))
         backend.open()
         backend.replace(observed(file.batches(_cluster_of(file), {}), file.size_bytes, progress))
         original.close()
@@ -110,12 +113,12 @@ def rebuilt(archive: Archive, target: Target, series: str, config: Config, progr
         replay.flush()
         moment, is_vague = replay.moment, replay.is_vague
         del replay  # frees the keys
-        with closing(StateCopy(directory)) as copy:
+        with closing(StateCopy(directory, is_encrypted=archive.keyring is not None)) as copy:
             copy.begin(backend, 0)
             while not copy.copy_some():
                 pass
             temporary.close()  # frees the disk
-            result = original.enter_context(tempfile.TemporaryFile())
+            result = original.enter_context(temporary_file(archive.keyring is not None))
             while part := copy.read(PART_BYTES):
                 result.write(part)
                 progress(result.tell(), copy.size_bytes)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import errno
 import io
 import os
-import shutil
 import tarfile
 import tempfile
 import zipfile
@@ -17,10 +16,15 @@ from pathlib import Path
 from typing import IO, Final
 
 from twistedkv.server.etcdfiles.database import SnapshotDamagedError
+from twistedkv.storage.encryption.scratch import temporary_file
+from twistedkv.storage.encryption.streams import MAGIC, opened_stream
+from twistedkv.storage.keyring import Keyring, MissingKeyError
 
 _DATABASE: Final = "bbolt"
+_ENCRYPTED: Final = "encrypted"
 _SIGNATURES: Final = (  # format, offset, bytes
     (_DATABASE, 16, b"\xed\xda\x0c\xed"),
+    (_ENCRYPTED, 0, MAGIC),
     ("tar", 257, b"ustar"),  # before the others, because it begins with any file name
     ("zip", 0, b"PK\x03\x04"),
     ("gzip", 0, b"\x1f\x8b"),
@@ -45,13 +49,16 @@ _MAX_LAYERS: Final = 4  # an archive can contain itself
 
 
 @contextmanager
-def unpacked(file: IO[bytes], name: str) -> Iterator[Path]:
+def unpacked(
+    file: IO[bytes], name: str, keyring: Keyring | None = None, authority: dict[str, str] | None = None
+) -> Iterator[Path]:
     """The path of the snapshot in ``file``, which may be a pipe. Blocks.
 
     What had to be unpacked or copied is in a temporary file without a name, so a killed process leaves nothing behind.
 
     Args:
         name: of the file, for messages.
+        authority: gets the files of the CA in an encrypted snapshot.
 
     Raises:
         SnapshotDamagedError: it cannot be unpacked; the message says why.
@@ -59,7 +66,7 @@ def unpacked(file: IO[bytes], name: str) -> Iterator[Path]:
     """
     with ExitStack() as opened:
         if not file.seekable() or not _can_reopen(file):
-            file = opened.enter_context(_copy(file))
+            file = opened.enter_context(_copy(_parts(file), keyring))
         for _ in range(_MAX_LAYERS):
             kind = _kind(file)
             if kind in (_DATABASE, ""):  # the reader of the database explains what is wrong with anything else
@@ -67,7 +74,10 @@ def unpacked(file: IO[bytes], name: str) -> Iterator[Path]:
                 return
             file.seek(0)
             with file, _explained(name, kind), _content(file, kind, name) as content:
-                file = opened.enter_context(_copy(content))
+                parts = _parts(content)
+                if kind == _ENCRYPTED:
+                    parts = opened_stream(keyring, parts, name, {} if authority is None else authority)
+                file = opened.enter_context(_copy(parts, keyring))
         raise SnapshotDamagedError(f"{name} is packed too many times; unpack it first")
 
 
@@ -89,7 +99,9 @@ def _kind(file: IO[bytes]) -> str:
 def _content(file: IO[bytes], kind: str, name: str) -> Iterator[IO[bytes]]:
     """Open what is in one layer."""
     with ExitStack() as opened:
-        if kind == "zip":
+        if kind == _ENCRYPTED:
+            content = file
+        elif kind == "zip":
             zipped = opened.enter_context(zipfile.ZipFile(file))
             content = _choose({each: partial(zipped.open, each) for each in zipped.namelist()}, name)
         elif kind == "tar":
@@ -120,11 +132,15 @@ def _choose(files: dict[str, Callable[[], IO[bytes]]], name: str) -> IO[bytes]:
     return files[found[0]]()
 
 
-def _copy(content: IO[bytes]) -> IO[bytes]:
+def _parts(file: IO[bytes]) -> Iterator[bytes]:
+    return iter(partial(file.read, _PART_BYTES), b"")
+
+
+def _copy(parts: Iterator[bytes], keyring: Keyring | None) -> IO[bytes]:
     """Copy to a temporary file, and rewind that."""
-    copy = tempfile.TemporaryFile()  # noqa: SIM115 - returned
+    copy = temporary_file(keyring is not None)
     try:
-        shutil.copyfileobj(content, copy, _PART_BYTES)
+        copy.writelines(parts)
         copy.seek(0)
     except BaseException as error:
         with suppress(OSError):  # it tries to write again
@@ -141,7 +157,7 @@ def _explained(name: str, kind: str) -> Iterator[None]:
     """Explain the errors of the libraries, which have no common class."""
     try:
         yield
-    except SnapshotDamagedError:
+    except (MissingKeyError, SnapshotDamagedError):
         raise
     except RuntimeError as error:  # zipfile: a password, or a method of compression that Python lacks
         why = "it is encrypted" if "encrypted" in str(error) else error

@@ -6,6 +6,7 @@ Sources: etcd ``etcdutl/snapshot/v3_snapshot.go``, ``etcdutl/etcdutl/hashkv_comm
 from __future__ import annotations
 
 import hashlib
+import os
 from collections.abc import Callable
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -15,6 +16,7 @@ import google_crc32c
 from twistedkv.errors import CompactedError, FutureRevisionError
 from twistedkv.server.etcdfiles.database import KEYS, EtcdFile, SnapshotDamagedError, parse_rows
 from twistedkv.storage.backend import main_of
+from twistedkv.storage.encryption.scratch import open_content
 from twistedkv.storage.mvcc.encoding import interleaved
 from twistedkv.storage.mvcc.hashkv import hash_rows
 
@@ -50,13 +52,14 @@ def verify_checksum(path: Path, progress: OnProgress) -> None:
         SnapshotDamagedError: they differ, or the file has no checksum.
         OSError: the file cannot be read.
     """
-    total = path.stat().st_size - _DIGEST_BYTES
+    with open_content(path) as file:
+        total = file.seek(0, os.SEEK_END) - _DIGEST_BYTES
     if total % _SECTOR_BYTES:
         raise SnapshotDamagedError(
             "snapshot missing hash but --skip-hash-check=false; a file from a data directory has none"
         )
     digest = hashlib.sha256()
-    with path.open("rb") as file:
+    with open_content(path) as file:
         file.seek(0)  # on some systems, a path in /dev/fd shares its position
         done = 0
         while part := file.read(min(total - done, _PART_BYTES)):

@@ -18,7 +18,6 @@ Sources of the buckets: etcd ``server/mvcc/buckets/bucket.go``, ``server/etcdser
 from __future__ import annotations
 
 import json
-import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from heapq import merge
@@ -41,6 +40,7 @@ from twistedkv.state.v2.records import META_DIRECTORY_INDEX, load_or_create
 from twistedkv.state.v2.text import encode
 from twistedkv.state.v2.tree import CLUSTER
 from twistedkv.storage.backend import Backend, BackendError, Bucket, TimedBackend, last_of
+from twistedkv.storage.encryption.scratch import temporary_file
 from twistedkv.storage.mvcc.encoding import REVISION, encoded_page
 from twistedkv.storage.mvcc.store import META_COMPACTED, META_COMPACTION_DONE, META_REVISION
 
@@ -66,7 +66,9 @@ class StateCopy:
             restore a file without them. Otherwise the file is a backup, and includes the v2 keys.
     """
 
-    def __init__(self, directory: Path, with_times: bool = True, for_member: bool = False) -> None:
+    def __init__(
+        self, directory: Path, with_times: bool = True, for_member: bool = False, is_encrypted: bool = False
+    ) -> None:
         self.size_bytes = 0  # of the complete file
         self.crc32c = 0  # of the complete file
         self.meta = SnapshotMeta()  # index, term and members of the copied state
@@ -74,7 +76,7 @@ class StateCopy:
         self.v2_cluster = b""  # the same without clients' keys, for members without the v2 API
         self.revision = 0
         self.series = ""
-        self._file: IO[bytes] = tempfile.TemporaryFile(buffering=_BUFFER_BYTES, dir=directory)  # noqa: SIM115
+        self._file: IO[bytes] = temporary_file(is_encrypted, directory, _BUFFER_BYTES)
         self._writer = BoltWriter(self._file.write)
         self._installed: bytes | None = None  # META_INSTALLED at the start; if it changes, the state was replaced
         self._with_times = with_times
@@ -215,7 +217,7 @@ async def copy_state(
         OSError: the disk is full.
         BackendError: the database failed or was stopped, or a snapshot has replaced the state meanwhile.
     """
-    copy = StateCopy(directory, with_times, for_member)
+    copy = StateCopy(directory, with_times, for_member, is_encrypted=state.database.keyring is not None)
     state.sweeper.hold()
     try:
         await state.database.run_after_flush(copy.begin, int(state.wall_s() * 1e9))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import closing
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, cast
 
 from twistedkv.server.integrity.faults import Faults, Repair
 from twistedkv.server.integrity.history import HistoryCheck
@@ -20,6 +20,8 @@ from twistedkv.storage.backend import (
     last_of,
     main_of,
 )
+from twistedkv.storage.encryption.database import EncryptedBackend, needed_keys
+from twistedkv.storage.keyring import Keyring
 from twistedkv.storage.mvcc.store import META_COMPACTED, META_REVISION
 from twistedkv.storage.paging import scan_page
 from twistedkv.storage.sql.backend import SQLBackend
@@ -41,7 +43,9 @@ class Content(NamedTuple):
     size_bytes: int
 
 
-def check_database(name: str, backend: Backend, faults: Faults, progress: OnRevision) -> Content | None:
+def check_database(
+    name: str, backend: Backend, faults: Faults, progress: OnRevision, keyring: Keyring | None = None
+) -> Content | None:
     """Check everything that a member relies on. Changes nothing.
 
     An SQL database is read in one transaction, so its member may be running. Others are locked meanwhile.
@@ -59,7 +63,7 @@ def check_database(name: str, backend: Backend, faults: Faults, progress: OnRevi
     if not isinstance(backend, SQLBackend):
         with closing(backend):
             backend.open()
-            return _check_content(name, backend, backend.size().total, faults, progress)
+            return _check_content(name, _decrypted(backend, keyring), backend.size().total, faults, progress)
     with backend.reading() as reader:
         for table in reader.missing_tables():
             faults.add(Repair.REPLACE, f"the table {table} is missing")
@@ -68,10 +72,19 @@ def check_database(name: str, backend: Backend, faults: Faults, progress: OnRevi
                 faults.add(Repair.REPLACE, line)
         if faults.count:
             return None
-        _check_wal(name, reader, faults)
-        content = _check_content(name, reader, reader.stored_bytes(), faults, progress)
+        _check_wal(name, reader, faults, keyring)
+        content = _check_content(name, _decrypted(reader, keyring), reader.stored_bytes(), faults, progress)
         _check_index(reader, faults)
         return content
+
+
+def _decrypted(source: Backend | SQLReader, keyring: Keyring | None) -> Backend | SQLReader:
+    if keyring is None:
+        needed_keys(source.records(Bucket.META), None)
+        return source
+    decrypted = EncryptedBackend(source, keyring)
+    decrypted.check_keys()
+    return cast(Backend, decrypted)
 
 
 def _check_content(
@@ -90,8 +103,8 @@ def _check_content(
         progress(main_of(rows[-1].revision), revision)
         rows = scan_page(source, rows[-1].revision + 1, last_of(MAX_MAIN), _ROWS_AT_A_TIME).rows
     history.finish(records[Bucket.LEASES])
-    if isinstance(source, SQLReader | TimedBackend):
-        _check_times(source, revision, faults)
+    if getattr(source, "scan_times", None):
+        _check_times(cast(TimedBackend, source), revision, faults)
     return Content(history.keys, history.rows, revision, size_bytes)
 
 
@@ -106,14 +119,14 @@ def _check_index(reader: SQLReader, faults: Faults) -> None:
         faults.add(Repair.INDEX, f"key_revisions: rows that differ from those in revisions: {wrong:,}")
 
 
-def _check_wal(name: str, reader: SQLReader, faults: Faults) -> None:
+def _check_wal(name: str, reader: SQLReader, faults: Faults, keyring: Keyring | None) -> None:
     """Check the Raft log, if it is in the database: it must have all entries after the state in the other tables.
 
     Raises:
         BackendError: there is no such state yet.
     """
     try:
-        wal = reader.wal()
+        wal = reader.wal(keyring)
     except WALDamagedError as error:
         faults.add(Repair.REPLACE, f"raft_log: row {error.offset}: {error.reason}")
         return

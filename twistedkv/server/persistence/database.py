@@ -27,6 +27,7 @@ from twistedkv.state.apply import META_APPLIED_INDEX, META_APPLIED_TERM, Applier
 from twistedkv.state.v2.records import count_changes, record_changes
 from twistedkv.storage.backend import Backend, BackendError, Batch, Bucket, Size, main_of
 from twistedkv.storage.capabilities import Capabilities
+from twistedkv.storage.keyring import Keyring
 from twistedkv.storage.mvcc.fetching import Query, read_pairs
 
 BACKLOG_ROWS = 50_000  # if more rows than this wait to be written, applying pauses
@@ -56,6 +57,7 @@ class MemberDatabase:
 
     def __post_init__(self) -> None:
         self.is_remote = Capabilities.of(self.backend).is_remote
+        self.keyring: Keyring | None = getattr(self.backend, "keyring", None)  # if data is encrypted at rest
         self._store = self.applier.store
         self._v2 = self.applier.v2
         self._reported_rows = self._reported_bytes = 0  # part of the store's batch reported to the write-behind

@@ -99,7 +99,12 @@ class WALCompactor:
             applied - self._snapshot_index >= self.snapshot_count
             or self.writer.bytes_written - self._snapshot_bytes > self._wal_bytes
         ):
-            Deferred.fromCoroutine(self._release(describe()))
+            Deferred.fromCoroutine(self._release(describe(), self.keep_previous))
+
+    async def truncate(self, meta: SnapshotMeta) -> None:
+        """Truncate the WAL up to the applied entry now, unless it is being truncated. A failure is only logged."""
+        if not self._snapshotting:
+            await self._release(meta, keep_previous=False)
 
     def trim(self, applied: int) -> None:
         """Drop entries from memory that followers are unlikely to need. Does not change the WAL."""
@@ -142,7 +147,7 @@ class WALCompactor:
                 return SnapshotMeta(entry.index, entry.term)
         return None
 
-    async def _release(self, meta: SnapshotMeta) -> None:
+    async def _release(self, meta: SnapshotMeta, keep_previous: bool) -> None:
         self._snapshotting = True
         self._snapshot_bytes = self.writer.bytes_written
 
@@ -154,7 +159,7 @@ class WALCompactor:
             await self.make_durable()
             if meta.index < self._snapshot_index:
                 return  # meanwhile, a snapshot from the leader has replaced the log
-            replaced = self._previous if self.keep_previous else meta
+            replaced = self._previous if keep_previous else meta
             self._previous = meta
             if replaced is not None:
                 # Its members only matter if the database is empty, and then this WAL cannot be used.

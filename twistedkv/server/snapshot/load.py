@@ -8,6 +8,7 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 from typing import IO
 
@@ -28,6 +29,8 @@ from twistedkv.state.cluster.register import Register
 from twistedkv.state.lease import Lessor, load_leases, min_ttl_s
 from twistedkv.state.v2.records import META_DIRECTORY_INDEX, load_or_create
 from twistedkv.storage.backend import Backend, BackendError, Batch, Bucket, TimedBackend
+from twistedkv.storage.encryption.database import needed_keys
+from twistedkv.storage.encryption.scratch import ScratchFile, open_content
 from twistedkv.storage.mvcc.loading import load
 from twistedkv.storage.mvcc.store import Store
 
@@ -42,6 +45,7 @@ def load_state(backend: Backend, config: Config, keys: Store | None = None) -> L
         BackendError: the database cannot be read, or its v2 store is damaged.
         NewerClusterError: a later release of twistedkv has written it.
     """
+    needed_keys(backend.records(Bucket.META), None)  # a backend that has the keys hides their record
     store = keys or load(backend, config.value_cache_bytes)
     shortest_s = min_ttl_s(config.election_timeout_ms // config.heartbeat_interval_ms, config.heartbeat_interval_ms)
     lessor = Lessor(shortest_s, load_leases(backend.records(Bucket.LEASES)))
@@ -85,7 +89,7 @@ def examine_snapshot(snapshot: Snapshot, path: Path, crc32c: int | None) -> Step
         SnapshotDamagedError: it is damaged.
         OSError: the file cannot be read.
     """
-    with path.open("rb") as file:
+    with open_content(path) as file:
         if crc32c is not None and (found := (yield from crc32c_of(file))) != crc32c:
             raise SnapshotDamagedError(f"the database has the checksum {found:08x} and was sent with {crc32c:08x}")
         yield from SnapshotReader(_Content(file), snapshot.meta, snapshot.data).examine(is_intact=crc32c is not None)
@@ -101,7 +105,7 @@ def read_snapshot(path: Path, snapshot: Snapshot, marks: Mapping[bytes, bytes]) 
     Raises:
         SnapshotDamagedError, OSError: see :func:`examine_snapshot`; also while iterating.
     """
-    with path.open("rb") as file:
+    with open_content(path) as file:
         yield SnapshotReader(_Content(file), snapshot.meta, snapshot.data).batches(marks)
 
 
@@ -112,7 +116,7 @@ def open_etcd_file(path: Path) -> Iterator[EtcdFile]:
     Raises:
         SnapshotDamagedError, OSError: see :class:`EtcdFile`; also while reading.
     """
-    with path.open("rb") as file:
+    with open_content(path) as file:
         yield EtcdFile(_Content(file))
 
 
@@ -123,12 +127,13 @@ class _Content:
     """
 
     def __init__(self, file: IO[bytes]) -> None:
-        self._descriptor = file.fileno()
-        self._size = os.fstat(self._descriptor).st_size
+        raw = getattr(file, "raw", None)
+        self._read = raw.read_at if isinstance(raw, ScratchFile) else partial(os.pread, file.fileno())
+        self._size = file.seek(0, os.SEEK_END)
 
     def __len__(self) -> int:
         return self._size
 
     def __getitem__(self, key: slice, /) -> bytes:
         start, stop, _ = key.indices(self._size)
-        return os.pread(self._descriptor, max(0, stop - start), start)
+        return self._read(max(0, stop - start), start)

@@ -17,11 +17,12 @@ from typing import IO, Final
 from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 
-from twistedkv.privatefiles import make_directory, opener
+from twistedkv.privatefiles import make_directory
 from twistedkv.raft.messages import Message, Snapshot
 from twistedkv.server.metrics.metrics import Metrics
 from twistedkv.server.persistence.worker import StorageWorker
 from twistedkv.slices import Steps
+from twistedkv.storage.encryption.scratch import create_file
 
 DIRECTORY: Final = "incoming"  # inside the data directory
 MAX_WAITING: Final = 2  # files, each as large as the state; Raft uses the last one
@@ -45,6 +46,7 @@ class IncomingSnapshots:
     worker: StorageWorker
     examine: Callable[[Snapshot, Path, int | None], Steps[None]]
     metrics: Metrics
+    is_encrypted: bool = False
 
     def __post_init__(self) -> None:
         self._directory = self.data_dir / DIRECTORY
@@ -124,7 +126,7 @@ class Receiving:
     def _open(self) -> IO[bytes]:
         if self._file is None:
             make_directory(self.path.parent)
-            self._file = open(self.path, "wb", opener=opener)  # noqa: SIM115 - open until the last part is written
+            self._file = create_file(self.incoming.is_encrypted, self.path)  # open until the last part is written
         return self._file
 
     def _write(self, chunk: bytes) -> None:

@@ -70,7 +70,7 @@ class AutoBackup(PeriodicTask, Collector):
         self._proposer, self._reads, self._quota = requests.proposer, requests.reads, requests.quota
         self._clock, self._wall_s = member.reactor, member.host.wall_s
         self._worker = worker
-        self._archive = Archive(config.backup_dir)
+        self._archive = Archive(config.backup_dir, member.state.database.keyring, config.own_certificates_directory)
         self._place = self._archive.place
         self._doubts = 0  # calls of check_changes() that are not settled yet
         self._running_backup: Deferred[None] = succeed(None)  # the current or last call of _back_up_if_due()

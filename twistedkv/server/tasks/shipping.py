@@ -63,7 +63,7 @@ class Shipper(PeriodicTask, Collector):
         self._applier, self._node, self._times = member.state.applier, member.wal.node, member.state.database.times
         self._clock, self._observers = member.reactor, member.reactions.batch_observers
         self._worker, self._check_snapshot = worker, check_snapshot
-        self._archive = Archive(member.config.backup_dir)
+        self._archive = Archive(member.config.backup_dir, member.state.database.keyring)
         self._batches: list[Applied] = []  # ascending; an installed snapshot leaves a hole
         self._marks: list[tuple[int, float, int]] = []  # for each check: last index, time, new bytes of memory
         self._counted = 0  # the number of batches in the marks

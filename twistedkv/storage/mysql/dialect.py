@@ -23,7 +23,7 @@ from twistedkv.storage.mysql import advice
 from twistedkv.storage.mysql.url import MySQLURL
 from twistedkv.storage.mysql.views import MySQLExpressions
 from twistedkv.storage.sql.dialect import IN_USE, Dialect, constant
-from twistedkv.storage.sql.schema import HEAD_BYTES, STATE, key_revisions, metadata
+from twistedkv.storage.sql.schema import HEAD_BYTES, STATE, key_revisions, log_metadata, metadata
 
 if TYPE_CHECKING:
     from twistedkv.storage.mysql.driver import Session
@@ -284,6 +284,11 @@ class MySQL(Dialect):
             self._size_bytes = self.stored_bytes(connection)
             self._measure_at = session.sent_bytes + max(MEASURE_BYTES, self._size_bytes // 50)
         return Size(self._size_bytes, self._size_bytes)
+
+    def erase(self, connection: Connection, log_tables: Sequence[str]) -> bool:
+        if not self._to_defragment:
+            self._to_defragment = [*STATE, *(log_metadata.tables[name] for name in log_tables)]
+        return self.defragment(connection)
 
     def defragment(self, connection: Connection) -> bool:
         *rest, table = self._to_defragment or STATE

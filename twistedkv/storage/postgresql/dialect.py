@@ -202,7 +202,7 @@ class PostgreSQL(SeekingDialect):
         self._ends_if_silent = False  # _END_IF_SILENT was run in it
         self._sessions: WeakSet[DriverConnection] = WeakSet()
         self._sessions_lock = Lock()
-        self._to_defragment: list[Table] = []
+        self._to_defragment: list[str] = []
 
     def engine_with(
         self, on_connect: Callable[[Any], None], url: URL | None = None, connect_args: dict[str, Any] | None = None
@@ -434,10 +434,18 @@ class PostgreSQL(SeekingDialect):
         total = self.stored_bytes(connection)
         return Size(total, total)
 
+    def erase(self, connection: Connection, log_tables: Sequence[str]) -> bool:
+        if not self._to_defragment:
+            self._to_defragment = [*log_tables, *metadata.tables]
+        table = self._to_defragment[-1]
+        is_done = self.defragment(connection)
+        connection.exec_driver_sql(f'ANALYZE "{table}"')  # the statistics have samples of the values
+        return is_done
+
     def defragment(self, connection: Connection) -> bool:
         if not self._to_defragment:
-            self._to_defragment = list(metadata.sorted_tables)
-        table = self._to_defragment[-1].name
+            self._to_defragment = [table.name for table in metadata.sorted_tables]
+        table = self._to_defragment[-1]
         connection.exec_driver_sql(_limit_waiting(WHOLE_TABLE_WAIT_S))
         session: Any = connection.connection.driver_connection
         file = f"SELECT pg_relation_filenode('\"{table}\"')"

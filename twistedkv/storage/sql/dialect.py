@@ -37,6 +37,7 @@ from sqlalchemy.exc import DBAPIError, OperationalError, SQLAlchemyError
 from sqlalchemy.types import TypeEngine
 
 from twistedkv.storage.backend import BackendError, DatabaseUnavailableError, RevisionRow, Size
+from twistedkv.storage.keyring import Keyring
 from twistedkv.storage.paging import Visit
 from twistedkv.storage.sql.passwords import run_password_command
 from twistedkv.storage.sql.views.expressions import Expressions
@@ -171,7 +172,7 @@ class Dialect(ABC):
         """Check the integrity of the files, and the column types in ``tables``. Returns one line per problem."""
         return []
 
-    def read_wal(self, connection: Connection, name: str) -> Recovered | None:
+    def read_wal(self, connection: Connection, name: str, keyring: Keyring | None = None) -> Recovered | None:
         """Read the member's WAL after :meth:`begin_reading`. Returns None if this type of database cannot store one.
 
         Raises:
@@ -262,6 +263,10 @@ class Dialect(ABC):
     def defragment(self, connection: Connection) -> bool:
         """See :meth:`~twistedkv.storage.backend.Backend.defragment`."""
         return True
+
+    def erase(self, connection: Connection, log_tables: Sequence[str]) -> bool:
+        """Like :meth:`defragment`, but leave nothing in the files that was deleted, also from ``log_tables``."""
+        return self.defragment(connection)
 
     def is_outage(self, error: Exception) -> bool:
         """Whether the call that raised this error may succeed later, without a change to the member."""

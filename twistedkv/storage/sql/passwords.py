@@ -15,7 +15,7 @@ TIMEOUT_S: Final = 10.0
 _CHECK_S: Final = 0.1
 
 
-def run_password_command(command: str, interrupted: Event) -> str:
+def run_password_command(command: str, interrupted: Event, is_one_line: bool = True) -> str:
     """Run a command without a shell, and return the one line that it prints. Blocks until ``interrupted`` at most.
 
     Raises:
@@ -45,6 +45,6 @@ def run_password_command(command: str, interrupted: Event) -> str:
     if process.returncode:
         raise ValueError(f"has ended with status {process.returncode}")
     password = output.decode(errors="surrogateescape").rstrip("\r\n")
-    if not (password and password.isprintable()):
+    if is_one_line and not (password and password.isprintable()):
         raise ValueError("must print one line of text")
     return password

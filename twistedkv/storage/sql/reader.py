@@ -9,6 +9,7 @@ from typing import NamedTuple
 from sqlalchemy import Connection, column, exists, func, inspect, not_, or_, select, table
 
 from twistedkv.storage.backend import BackendError, Bucket, RevisionRow, RevisionTime
+from twistedkv.storage.keyring import Keyring
 from twistedkv.storage.paging import Page
 from twistedkv.storage.sql.commits import MARK
 from twistedkv.storage.sql.dialect import NO_LIMIT, Dialect, SeekingDialect
@@ -70,7 +71,7 @@ class SQLReader:
             return sorted(metadata.tables.keys() - self._tables)
         return sorted({revisions.name, key_revisions.name, self._table_of(Bucket.META)} - self._tables)
 
-    def wal(self) -> Recovered | None:
+    def wal(self, keyring: Keyring | None = None) -> Recovered | None:
         """The member's WAL, if it is in this database.
 
         Raises:
@@ -78,7 +79,7 @@ class SQLReader:
         """
         if WAL_TABLE not in self._tables:
             return None
-        return self._dialect.read_wal(self._connection, f"{self._dialect.display_url}, table {WAL_TABLE}")
+        return self._dialect.read_wal(self._connection, f"{self._dialect.display_url}, table {WAL_TABLE}", keyring)
 
     def damage(self) -> list[str]:
         """See :meth:`Dialect.damage`. After such damage, the methods below may fail."""

@@ -107,6 +107,7 @@ class SQLite(SeekingDialect):
         self._shared = True  # whether other programs can read the database
         self._warned_bytes = 0  # size of the -wal file in the last warning
         self._sync_failed = False
+        self._is_vacuumed = False  # erase() only waits for readers
 
     def engine(self) -> Engine:
         """Like :meth:`Dialect.engine`. The lock is held until the engine is disposed.
@@ -306,6 +307,17 @@ class SQLite(SeekingDialect):
             # The file only gets shorter when the -wal file is copied to it, which readers can delay.
             self._checkpoint(connection, "TRUNCATE")
             return True
+
+    def erase(self, connection: Connection, log_tables: Sequence[str]) -> bool:
+        # Only VACUUM also clears the unused parts of pages that are in use.
+        with self._outside_transaction(connection):
+            if not self._is_vacuumed:
+                if self._free_bytes() < (needed := 2 * self.stored_bytes(connection)):
+                    raise BackendError(f"{self.display_url}: rewriting the file needs {(needed >> 30) + 1} GB of room")
+                connection.exec_driver_sql("VACUUM")
+            self._is_vacuumed = True
+            self._is_vacuumed = not self._checkpoint(connection, "TRUNCATE")
+        return not self._is_vacuumed
 
     def failure(self, error: Exception) -> BackendError:
         return self._stop_reason() if self._sync_failed else super().failure(error)

@@ -13,7 +13,8 @@ from bisect import bisect_right
 from collections.abc import Sequence
 
 from twistedkv.raft.messages import Entry, HardState, SnapshotMeta
-from twistedkv.storage.wal.format import RecordType, Recovered, WALError, encode_append, encode_snapshot
+from twistedkv.storage.keyring import Keyring
+from twistedkv.storage.wal.format import RecordType, Recovered, WALError, encode_append, encode_snapshot, sealed_append
 
 NO_ANSWER_S = 5.0  # after this time, a server that has the WAL counts as unavailable
 NO_ANSWER = (
@@ -36,6 +37,9 @@ class WALFailedError(WALError):
 
 class WALLocation(ABC):
     """Where a member stores its WAL. ``str()`` names it for messages. All calls block."""
+
+    can_encrypt = False  # whether it uses ``keyring``
+    keyring: Keyring | None = None
 
     @abstractmethod
     def exists(self) -> bool:
@@ -74,7 +78,10 @@ class DurableWAL(ABC):
 
     is_remote = False  # whether a server has the WAL, so that another process could take it over while this one runs
 
-    def __init__(self) -> None:
+    def __init__(self, keyring: Keyring | None = None) -> None:
+        self._keyring = keyring
+        self._metadata = b""
+        self._retired = 0  # number of segments, from the first one on
         self.write_s = self.sync_s = 0.0
         self.bytes_written = 0
         self._hard_state = self._durable_state = HardState()  # they differ by a commit index that was only noted
@@ -129,7 +136,8 @@ class DurableWAL(ABC):
             if not self._snapshot.index < first <= self._last_index + 1 or last - first + 1 != len(entries):
                 raise ValueError(f"entries {first} to {last} after {self._last_index}, snapshot {self._snapshot.index}")
         state = self._hard_state if hard_state is None else hard_state
-        self._write(RecordType.APPEND, encode_append(state, entries), last)
+        kind, payload = sealed_append(self._keyring, self._metadata, encode_append(state, entries))
+        self._write(kind, payload, last)
         self._hard_state = self._durable_state = state
         if entries:
             self._note_terms(entries)
@@ -186,6 +194,14 @@ class DurableWAL(ABC):
         Segments that recovery needs are kept: the last one, and those with entries after the last snapshot.
         """
 
+    def retire_segments(self) -> None:  # noqa: B027 - a WAL without segments has nothing to do
+        """Write no more to the present segments, so that :meth:`release` can delete all of them."""
+
+    @property
+    def has_retired_segments(self) -> bool:
+        """Whether anything is left that was written before :meth:`retire_segments`."""
+        return self._retired > 0
+
     def close(self) -> None:
         """Flush and unlock the WAL. May be called twice.
 
@@ -219,7 +235,7 @@ class DurableWAL(ABC):
 
     def _resume(self, recovered: Recovered, last_index: int) -> None:
         """Continue a WAL with these contents."""
-        self._snapshot = recovered.snapshot
+        self._metadata, self._snapshot = recovered.metadata, recovered.snapshot
         self._hard_state = self._durable_state = recovered.hard_state
         self._last_index = last_index
         if recovered.entries:

@@ -8,6 +8,7 @@ from typing import Final
 
 from twistedkv.privatefiles import sync_directory
 from twistedkv.raft.messages import HardState
+from twistedkv.storage.keyring import Keyring
 from twistedkv.storage.wal.base import WALLocation
 from twistedkv.storage.wal.disk import Disk
 from twistedkv.storage.wal.files import WAL, Recovered
@@ -18,7 +19,12 @@ _UNFINISHED: Final = ".new"
 class WALDirectory(WALLocation):
     """A WAL on the local disk. For ``skip_damaged_end``, see :meth:`WAL.open`."""
 
-    def __init__(self, path: Path, disk: Disk, *, skip_damaged_end: bool = False) -> None:
+    can_encrypt = True
+
+    def __init__(
+        self, path: Path, disk: Disk, keyring: Keyring | None = None, *, skip_damaged_end: bool = False
+    ) -> None:
+        self.keyring = keyring
         self.path = path
         self._disk = disk
         self._skip_damaged_end = skip_damaged_end
@@ -36,7 +42,7 @@ class WALDirectory(WALLocation):
         if unfinished.exists():  # left by a crash, and never used
             shutil.rmtree(unfinished)
         try:
-            wal = WAL.create(unfinished, contents.metadata, disk=self._disk)
+            wal = WAL.create(unfinished, contents.metadata, disk=self._disk, keyring=self.keyring)
             try:
                 if contents.snapshot.index:
                     wal.save_snapshot(contents.snapshot)
@@ -51,7 +57,7 @@ class WALDirectory(WALLocation):
         sync_directory(self.path.parent, self._disk.sync)
 
     def open(self) -> tuple[WAL, Recovered]:
-        return WAL.open(self.path, disk=self._disk, skip_damaged_end=self._skip_damaged_end)
+        return WAL.open(self.path, disk=self._disk, skip_damaged_end=self._skip_damaged_end, keyring=self.keyring)
 
     def delete(self) -> None:
         """Delete the WAL. After a crash it is either complete or no longer there."""

@@ -34,6 +34,7 @@ from zlib import crc32
 from twisted.logger import Logger
 
 from twistedkv.privatefiles import make_directory
+from twistedkv.storage.keyring import Keyring
 from twistedkv.storage.wal.base import DiskFullError, DurableWAL, WALFailedError
 from twistedkv.storage.wal.disk import CHECK_THE_DISK, Disk, drop_cache, read_written
 from twistedkv.storage.wal.format import (
@@ -86,10 +87,16 @@ class WAL(DurableWAL):
     """An open WAL, created by :meth:`create` or :meth:`open`. It locks the directory until :meth:`close`."""
 
     def __init__(
-        self, directory: Path, metadata: bytes, segment_bytes: int, disk: Disk, nonce: Callable[[], bytes]
+        self,
+        directory: Path,
+        metadata: bytes,
+        segment_bytes: int,
+        disk: Disk,
+        nonce: Callable[[], bytes],
+        keyring: Keyring | None = None,
     ) -> None:
         """Internal: use :meth:`create` or :meth:`open`."""
-        super().__init__()
+        super().__init__(keyring)
         self._directory = directory
         self._metadata = metadata
         self._segment_bytes = segment_bytes
@@ -121,6 +128,7 @@ class WAL(DurableWAL):
         segment_bytes: int = SEGMENT_BYTES,
         disk: Disk | None = None,
         nonce: Callable[[], bytes] = lambda: os.urandom(8),
+        keyring: Keyring | None = None,
     ) -> WAL:
         """Create an empty WAL. It is durable on return.
 
@@ -137,7 +145,7 @@ class WAL(DurableWAL):
         if cls.exists(directory):
             raise FileExistsError(f"{directory} already contains a write-ahead log")
         make_directory(directory)
-        wal = cls(directory, metadata, segment_bytes, disk or Disk(), nonce)
+        wal = cls(directory, metadata, segment_bytes, disk or Disk(), nonce, keyring)
         try:
             wal._discard_unfinished()
             wal._begin_segment(SegmentName(0, 1), 0)
@@ -155,6 +163,7 @@ class WAL(DurableWAL):
         disk: Disk | None = None,
         nonce: Callable[[], bytes] = lambda: os.urandom(8),
         skip_damaged_end: bool = False,
+        keyring: Keyring | None = None,
     ) -> tuple[WAL, Recovered]:
         """Open an existing WAL and return it with its contents, which are durable even if the last process did not
         sync.
@@ -170,7 +179,7 @@ class WAL(DurableWAL):
         """
         if not cls.exists(directory):
             raise FileNotFoundError(f"{directory} does not contain a write-ahead log")
-        wal = cls(directory, b"", segment_bytes, disk or Disk(), nonce)
+        wal = cls(directory, b"", segment_bytes, disk or Disk(), nonce, keyring)
         try:
             return wal, wal._recover(skip_damaged_end)
         except WALDamagedError as error:
@@ -203,7 +212,11 @@ class WAL(DurableWAL):
                 raise self._fail("releasing a segment", error) from error
             del self._segments[0]
             released += 1
+        self._retired -= released
         return released
+
+    def retire_segments(self) -> None:
+        self._retired, self._limit = len(self._segments), self._offset
 
     def _abandon(self) -> None:
         for fd in (self._fd, self._directory_fd):
@@ -307,7 +320,7 @@ class WAL(DurableWAL):
         if len(names) > 1 and _is_blank(self._directory / str(names[-1])):
             self._blank = self._directory / str(names.pop())  # the file system renamed it before writing its data
             _log.warn("{path}: dropping this empty segment of the write-ahead log", path=str(self._blank))
-        recovery = Recovery()
+        recovery = Recovery(self._keyring)
         for name in names:
             path = self._directory / str(name)
             recovery.read(name, read_written(path), is_last=name is names[-1], whole=path.read_bytes)
@@ -325,7 +338,6 @@ class WAL(DurableWAL):
                 what="a damaged record" if end.is_damaged else "which look like a write that a crash has interrupted",
             )
         recovered.written_s = path.stat().st_mtime
-        self._metadata = recovered.metadata
         self._resume(recovered, recovery.contents.last_index)
         self._segments = [_Segment(end.name, end.highest_index) for end in recovery.ends]
         self._open_end(end)

@@ -16,7 +16,7 @@ Segment header, 48 bytes::
 Record, padded with zeros to a multiple of 8 bytes::
 
      0  4  CRC-32, seeded, of the next 20 bytes
-     4  4  type: 1 prologue, 2 append, 3 snapshot
+     4  4  type: 1 prologue, 2 append, 3 snapshot, 4 sealed append
      8  8  length of the payload, without padding
     16  4  chain value before this record; the seed for the first one of a segment
     20  4  chain value after it: CRC-32 of the payload, continued from the value before
@@ -35,6 +35,7 @@ Payloads::
               8 term, 8 index, 4 type, 4 length of the data, the data
     snapshot  8 index, 8 term, 4 auto_leave, then 4 each for the number of voters, learners, voters_outgoing and
               learners_next, then the ids, 8 each
+    sealed    an append, encrypted by :mod:`twistedkv.storage.keyring`; its place is the metadata
 
 An append whose first index is not above the last one replaces the WAL from there on (Raft §5.3). After a snapshot, the
 WAL starts after the snapshot's index. If the WAL has another term there or is shorter, it becomes empty (Raft §7). If
@@ -52,6 +53,7 @@ from typing import NamedTuple
 from zlib import crc32
 
 from twistedkv.raft.messages import ConfState, Entry, EntryType, HardState, SnapshotMeta
+from twistedkv.storage.keyring import Keyring, unseal
 
 MAGIC = b"tkvwal\r\n"
 VERSION = 1
@@ -70,6 +72,7 @@ _POLYNOMIAL = 0x1DB710641  # of CRC-32, with the highest power in the lowest bit
 # The longest payload that is searched for a single wrong bit. The chance of a false match in a torn payload grows with
 # the size; at this size it is less than 1 in 30,000.
 _SEARCHED_BYTES = 16 << 10
+_PLACE = b"log "
 _ZEROS = bytes(64 << 10)
 _ENTRY_TYPES = tuple(EntryType)  # by value; calling the enum would cost more than decoding the rest of an entry
 _NAME = re.compile(r"([0-9a-f]{16})-([0-9a-f]{16})\.wal")
@@ -81,6 +84,7 @@ class RecordType(IntEnum):
     PROLOGUE = 1
     APPEND = 2
     SNAPSHOT = 3
+    SEALED = 4
 
 
 class WALError(Exception):
@@ -176,6 +180,13 @@ def encode_append(state: HardState, entries: Sequence[Entry]) -> bytes:
     return b"".join(parts)
 
 
+def sealed_append(keyring: Keyring | None, metadata: bytes, payload: bytes) -> tuple[RecordType, bytes]:
+    """The type and the payload of the record for an append. A whole batch costs hardly more than one entry."""
+    if keyring is None:
+        return RecordType.APPEND, payload
+    return RecordType.SEALED, keyring.seal(payload, _PLACE + metadata)
+
+
 def encode_snapshot(meta: SnapshotMeta) -> bytes:
     """Encode the payload of a snapshot record."""
     conf = meta.conf_state
@@ -206,8 +217,10 @@ def decode_snapshot(payload: bytes) -> SnapshotMeta:
 class WALContents:
     """Rebuilds the contents of a WAL from its records, in their order."""
 
-    def __init__(self) -> None:
+    def __init__(self, keyring: Keyring | None = None) -> None:
         self.recovered = Recovered()
+        self._keyring = keyring
+        self._is_sealed = False  # encryption is never switched off, so a later plain append is forged
         self._base: int | None = None  # one less than the index of entries[0]; None before the first segment
 
     @property
@@ -257,10 +270,14 @@ class WALContents:
 
         Raises:
             ValueError: the record does not continue the WAL, or is malformed.
+            MissingKeyError: it is encrypted with another key.
         """
         match kind:
-            case RecordType.APPEND:
+            case RecordType.APPEND if not self._is_sealed:
                 return self._take_append(payload)
+            case RecordType.SEALED:
+                self._is_sealed, place = True, _PLACE + self.recovered.metadata
+                return self._take_append(unseal(self._keyring, payload, place, "the write-ahead log"))
             case RecordType.SNAPSHOT:
                 self._take_snapshot(decode_snapshot(payload))
                 return 0
@@ -316,8 +333,8 @@ class Recovery:
     whether a damaged last record is an error: see :attr:`SegmentEnd.is_damaged`.
     """
 
-    def __init__(self) -> None:
-        self.contents = WALContents()
+    def __init__(self, keyring: Keyring | None = None) -> None:
+        self.contents = WALContents(keyring)
         self.ends: list[SegmentEnd] = []
 
     def read(self, name: SegmentName, data: bytes, is_last: bool, whole: Callable[[], bytes] | None = None) -> None:

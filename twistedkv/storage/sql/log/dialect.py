@@ -14,6 +14,7 @@ from typing import Any, Final
 from sqlalchemy import ColumnElement, Connection, Engine, Table, extract, insert, select
 from sqlalchemy.exc import SQLAlchemyError
 
+from twistedkv.storage.keyring import Keyring
 from twistedkv.storage.sql.dialect import Dialect, constant
 from twistedkv.storage.sql.log.rows import WALRow, replay
 from twistedkv.storage.sql.schema import create_tables, has_own_table, raft_log, revisions
@@ -121,10 +122,10 @@ class LogDialect(Dialect):
             yield from map(WALRow._make, rows)
             last = rows[-1].number
 
-    def read_wal(self, connection: Connection, name: str) -> Recovered | None:
+    def read_wal(self, connection: Connection, name: str, keyring: Keyring | None = None) -> Recovered | None:
         if not self.has_wal(connection):
             return None
-        contents = WALContents()
+        contents = WALContents(keyring)
         for _ in replay(self.wal_rows(connection), name, contents):
             pass
         return contents.recovered

@@ -10,15 +10,16 @@ A session sees a single server without interruption. So if it is lost, everythin
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Mapping
 from itertools import islice
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, cast
 
 from sqlalchemy import BigInteger, Connection, Engine, bindparam, select
 from sqlalchemy.exc import SQLAlchemyError
 from twisted.logger import Logger
 
-from twistedkv.storage.backend import BackendError, Bucket, main_of
+from twistedkv.storage.backend import BackendError, Bucket, RevisionRow, main_of
+from twistedkv.storage.keyring import META_ENCRYPTION
 from twistedkv.storage.mvcc.chunks import REVISION
 from twistedkv.storage.mvcc.index import KeyIndex
 from twistedkv.storage.mvcc.loading import replay
@@ -34,6 +35,8 @@ STATEMENT_TIMEOUT_S: Final = 10
 _REVISION: Final = revisions.c.revision
 _ROWS: Final = select(revisions).where(bindparam("after", type_=BigInteger) < _REVISION).order_by(_REVISION)
 
+Decrypt = Callable[[list[RevisionRow]], list[RevisionRow]]
+
 _log = Logger()
 
 
@@ -47,13 +50,14 @@ class _Content(NamedTuple):
     version: int  # of the schema
     file: int  # of the table with the rows; see LogDialect.file_of
     installed: bytes | None  # see KeyReplica
+    keys: bytes | None  # for encryption
     revision: int
     compacted: int
     swept: int  # the last compaction that has deleted all of its rows
 
     def continues(self, former: _Content) -> bool:
         """Whether all changes since ``former`` were those of a running member."""
-        return self[:3] == former[:3] and self.revision >= former.revision and self.compacted >= former.compacted
+        return self[:4] == former[:4] and self.revision >= former.revision and self.compacted >= former.compacted
 
 
 class KeyReplica:
@@ -62,9 +66,17 @@ class KeyReplica:
     Args:
         limit_bytes: see :class:`~twistedkv.storage.mvcc.index.KeyIndex`.
         installed: the key of the record that changes when a snapshot replaces all rows.
+        decryption: returns the function for the rows of a database with these records in ``Bucket.META``.
     """
 
-    def __init__(self, database: LogDialect, limit_bytes: int, installed: bytes) -> None:
+    def __init__(
+        self,
+        database: LogDialect,
+        limit_bytes: int,
+        installed: bytes,
+        decryption: Callable[[Mapping[bytes, bytes]], Decrypt] = lambda meta: lambda rows: rows,
+    ) -> None:
+        self._decryption = decryption
         self._database = database
         self._limit_bytes = limit_bytes
         self._installed = installed
@@ -138,10 +150,12 @@ class KeyReplica:
     def _update(self, connection: Connection) -> Iterator[bool]:
         """Read what has changed, in steps. The last step yields True."""
         before = self._describe(connection)
+        if self._content is None:
+            self._decrypt = self._decryption({META_ENCRYPTION: before.keys} if before.keys else {})
         # Up to this revision, no compaction can delete a row that was not read.
         complete = max(main_of(self._last), self._content.revision) if self._content else before.swept
         while rows := self._database.rows(connection, _ROWS.limit(ROWS_PER_STEP), {"after": self._last}):
-            replay(self._index, rows)
+            replay(self._index, self._decrypt(cast("list[RevisionRow]", rows)))
             self._last = rows[-1][0]
             yield False
         after = self._describe(connection)
@@ -160,7 +174,9 @@ class KeyReplica:
         records = dict(self._database.rows(connection, select(buckets[Bucket.META]), {}))
         revision = int(records.get(META_REVISION, b"1"))
         compacted, swept = (int(records.get(name, b"-1")) for name in (META_COMPACTED, META_COMPACTION_DONE))
-        return _Content(version, file, records.get(self._installed), revision, compacted, swept)
+        return _Content(
+            version, file, records.get(self._installed), records.get(META_ENCRYPTION), revision, compacted, swept
+        )
 
     def _remove_deleted(self, connection: Connection) -> Iterator[bool]:
         """Remove, in steps, each key whose last known row no longer exists.

@@ -23,6 +23,7 @@ from sqlalchemy.exc import SQLAlchemyError
 from twistedkv.errors import MustStopError
 from twistedkv.raft.messages import Entry, HardState
 from twistedkv.storage.backend import BackendError, Bucket
+from twistedkv.storage.keyring import Keyring
 from twistedkv.storage.sql.log.dialect import LogDialect
 from twistedkv.storage.sql.log.rows import WALRow, replay
 from twistedkv.storage.sql.log.session import WALSession
@@ -34,6 +35,7 @@ from twistedkv.storage.wal.format import (
     WALContents,
     encode_append,
     encode_prologue,
+    sealed_append,
 )
 
 SEGMENT_BYTES: Final = 16 << 20
@@ -63,6 +65,8 @@ class _Segment:
 
 class WALDatabase(WALLocation):
     """A WAL in a database."""
+
+    can_encrypt = True
 
     def __init__(self, database: LogDialect) -> None:
         self.database = database
@@ -103,14 +107,14 @@ class WALDatabase(WALLocation):
                 if self.database.has_wal(connection):
                     raise FileExistsError(f"{self} already contains a Raft log")
                 self.database.create_tables(connection, [raft_log_owner, raft_log])
-                _insert(connection, _first_rows(contents))
+                _insert(connection, _first_rows(contents, self.keyring))
         except SQLAlchemyError as error:
             raise self.database.failure(error) from error
         finally:
             session.close()
 
     def open(self) -> tuple[WALTable, Recovered]:
-        wal = WALTable(WALSession(self.database), str(self))
+        wal = WALTable(WALSession(self.database), str(self), self.keyring)
         try:
             return wal, wal.recover()
         except SQLAlchemyError as error:
@@ -126,11 +130,10 @@ class WALTable(DurableWAL):
 
     is_remote = True
 
-    def __init__(self, session: WALSession, name: str) -> None:
-        super().__init__()
+    def __init__(self, session: WALSession, name: str, keyring: Keyring | None = None) -> None:
+        super().__init__(keyring)
         self._session = session
         self._name = name
-        self._identity = b""
         self._segments: list[_Segment] = []
         self._released: deque[int] = deque()  # row numbers, ascending; the rows before them can be deleted
         self._last = 0  # number of the last acknowledged row
@@ -170,7 +173,7 @@ class WALTable(DurableWAL):
         if not database.has_wal(connection):
             raise FileNotFoundError(f"{self._name} does not contain a Raft log")
         self._session.take_over()
-        contents = WALContents()
+        contents = WALContents(self._keyring)
         for row, highest in replay(database.wal_rows(connection), self._name, contents):
             if row.kind == RecordType.PROLOGUE:
                 self._segments.append(_Segment(row.number))
@@ -181,7 +184,6 @@ class WALTable(DurableWAL):
             self._keep([row])
         written = select(database.unix_time(raft_log.c.written)).where(raft_log.c.number == self._last)
         contents.recovered.written_s = float(connection.execute(written).scalar_one())
-        self._identity = contents.recovered.metadata
         self._resume(contents.recovered, contents.last_index)
         self._end_segment_if_replaced()
         self._failure = None
@@ -200,7 +202,16 @@ class WALTable(DurableWAL):
                 released += 1
         self._released += [segment.first for segment in self._segments[1 : released + 1]]
         del self._segments[:released]
+        self._retired -= released
         return released
+
+    def retire_segments(self) -> None:
+        self.append(None, ())  # a segment does not end right after its prologue
+        self._retired, self._segments[-1].size_bytes = len(self._segments), SEGMENT_BYTES
+
+    @property
+    def has_retired_segments(self) -> bool:
+        return self._retired > 0 or bool(self._released)
 
     def _abandon(self) -> None:
         self._session.close()
@@ -212,7 +223,7 @@ class WALTable(DurableWAL):
         rows_in_segment = self._last - segment.first
         if rows_in_segment and (segment.size_bytes + len(payload) > SEGMENT_BYTES or rows_in_segment >= SEGMENT_ROWS):
             segment = _Segment(self._last + 1)
-            prologue = encode_prologue(self._identity, self._snapshot, self._durable_state)
+            prologue = encode_prologue(self._metadata, self._snapshot, self._durable_state)
             rows = [
                 WALRow(segment.first, int(RecordType.PROLOGUE), self._last_index, prologue),
                 rows[0]._replace(number=segment.first + 1),
@@ -311,10 +322,11 @@ def _batches(entries: Iterable[Entry], limit_bytes: int) -> Iterator[list[Entry]
         yield batch
 
 
-def _first_rows(contents: Recovered) -> Iterator[WALRow]:
+def _first_rows(contents: Recovered, keyring: Keyring | None) -> Iterator[WALRow]:
     """The rows of a new WAL."""
     snapshot, state = contents.snapshot, contents.hard_state
     last = snapshot.index
     yield WALRow(1, int(RecordType.PROLOGUE), last, encode_prologue(contents.metadata, snapshot, state))
     for number, batch in enumerate(_batches(contents.entries, RECORD_BYTES), 2):
-        yield WALRow(number, int(RecordType.APPEND), batch[0].index - 1, encode_append(state, batch))
+        kind, payload = sealed_append(keyring, contents.metadata, encode_append(state, batch))
+        yield WALRow(number, int(kind), batch[0].index - 1, payload)

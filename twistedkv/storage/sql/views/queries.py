@@ -24,6 +24,7 @@ from sqlalchemy.exc import DBAPIError
 from twisted.logger import Logger
 
 from twistedkv.storage.backend import SUB_BITS, Bucket
+from twistedkv.storage.keyring import MARK
 from twistedkv.storage.sql.dialect import Dialect
 from twistedkv.storage.sql.schema import buckets, key_revisions, revisions, view_queries
 from twistedkv.storage.sql.views.expressions import Expressions, Value
@@ -100,7 +101,7 @@ def _keys(dialect: Dialect, sql: Expressions) -> Select[Any]:
     return _select(
         newest.join(_change, change.revision == newest.c.revision),
         key=sql.text(change.key),
-        value=sql.text(change.value),
+        value=_readable(sql, change.value),
         create_revision=change.create_revision,
         mod_revision=_main,
         version=change.version,
@@ -116,7 +117,7 @@ def _history(dialect: Dialect, sql: Expressions) -> Select[Any]:
     return _select(
         _change,
         key=sql.text(change.key),
-        value=case((~change.tombstone, sql.text(change.value))),
+        value=case((~change.tombstone, _readable(sql, change.value))),
         revision=_main,
         create_revision=func.nullif(change.create_revision, 0),
         version=func.nullif(change.version, 0),
@@ -140,7 +141,7 @@ def _directory(sql: Expressions) -> Select[Any]:
     return _select(
         table,
         key=sql.text(sql.rest(path, literal_column("2"))),
-        value=sql.text(sql.rest(node.value, func.length(node.value) - node.value_bytes)),
+        value=_readable(sql, sql.rest(node.value, func.length(node.value) - node.value_bytes)),
         dir=node.value_bytes.is_(None),
         created_index=node.created_index,
         modified_index=node.modified_index,
@@ -177,6 +178,11 @@ def _last_indexed(dialect: Dialect) -> Value:
     same = select(entry.revision).where(dialect.equal(entry.key, latest.key), entry.revision == latest.revision)
     found = select(latest.revision).where(latest.revision == same.scalar_subquery())
     return func.coalesce(found.order_by(latest.revision.desc()).limit(1).scalar_subquery(), 0)
+
+
+def _readable(sql: Expressions, value: Value) -> Value:
+    is_sealed = func.substr(value, 1, len(MARK)) == sql.constant(MARK)
+    return case((is_sealed, literal_column("'encrypted'")), else_=sql.text(value))
 
 
 def _lease(sql: Expressions) -> Value:

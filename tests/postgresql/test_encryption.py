@@ -1,0 +1,61 @@
+"""Encryption at rest with the data, the log and the CA in PostgreSQL."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from tests.postgresql.membercase import DisklessProcess, LogInStorageCase
+from tests.support.encryption import NEW, OLD, beginning
+from tests.support.servers.cluster import until
+from tests.support.servers.encryption import SECRETS, EncryptionCase
+from tests.support.servers.owncertificates import OwnCertificatesProcess
+from tests.support.servers.postgresql import connect
+from tests.support.servers.standby import standby_options
+
+
+class EncryptionTests(EncryptionCase, LogInStorageCase):
+    def test_existing_data(self) -> None:
+        """No table or its file keeps a secret or the former key, and the commands take the key."""
+        (member,) = self.start(DisklessProcess, options=self.options(), plaintext=True)
+        self.switch_on_and_change(member)
+        member.kill9()
+        with connect(self.database.url) as connection:
+            connection.execute("CHECKPOINT")
+            (home,) = connection.execute("SHOW data_directory").fetchone()
+            files = "SELECT pg_relation_filepath(oid) FROM pg_class WHERE oid >= 16384 AND relkind IN ('r', 't', 'i')"
+            content = b"".join(Path(home, name).read_bytes() for (name,) in connection.execute(files))
+            self.assertEqual(set(connection.execute("SELECT value FROM keys")), {("encrypted",)})
+        hidden = *SECRETS, b"PRIVATE KEY", beginning(OLD)
+        self.assertEqual([each for each in (*hidden, beginning(NEW)) if each in content], [beginning(NEW)])
+        self.tkv("storage", "check", self.url(), self.keys(NEW))
+        member.start()
+        self.assert_has(member, "plain", "old", "new")
+        member.stop()
+        copy = f"sqlite:///{self.directory}/copy.db"
+        self.tkv("storage", "copy", self.url(), copy, f"--data-dir={member.directory}/data", self.keys(NEW))
+        member.options = (f"--storage={copy}", self.keys(NEW))
+        member.start()
+        self.assert_has(member, "plain", "old", "new")
+
+    def test_standby(self) -> None:
+        """It takes over with the values and the CA, although the key has changed while it waited."""
+        options = (*standby_options(self.database), self.keys(OLD))
+        first, second = (OwnCertificatesProcess(self.directory / name, None, options) for name in ("one", "two"))
+        for each in (first, second):
+            self.addCleanup(each.kill9)
+        first.start()
+        self.write_secrets(first, "old")
+        self.wait_for_key(first, OLD)
+        second.spawn()
+        until("the standby has the keys", lambda: "loaded the keys in advance" in second.log_since())
+        self.keys(NEW, OLD)
+        self.wait_for_key(first, NEW)
+        self.keys(NEW)
+        self.write_secrets(first, "new")
+        second.tls = first.tls
+        first.kill9()
+        second.wait_until_ready()
+        self.assert_has(second, "old", "new")
+        with connect(self.database.url) as connection:
+            ((key,),) = connection.execute("SELECT key FROM certificate_authority")
+        self.assertTrue(key.startswith(beginning(NEW)))

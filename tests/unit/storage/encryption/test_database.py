@@ -1,0 +1,134 @@
+"""A backend with encryption keeps the contract, hides its values, and changes its key."""
+
+from __future__ import annotations
+
+import sqlite3
+from contextlib import closing
+from pathlib import Path
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.support.encryption import MARKER, NEW, OLD, beginning, files_with, keyring
+from tests.unit.storage.soundbackends import BasicBackend, LastingBackend
+from twistedkv.app.data.urls import open_backend
+from twistedkv.config.load import load_config
+from twistedkv.server.integrity.check import check_database
+from twistedkv.server.integrity.faults import Faults
+from twistedkv.server.snapshot.load import load_state
+from twistedkv.state.apply import FEATURE_LEVEL
+from twistedkv.state.cluster.levels import OWN_LEVEL
+from twistedkv.storage.backend import Batch, Bucket, DamagedError, pack
+from twistedkv.storage.columns import NODE
+from twistedkv.storage.contract import EVERYTHING, BackendContract, put
+from twistedkv.storage.copying import hash_database
+from twistedkv.storage.encryption import database
+from twistedkv.storage.encryption.database import EncryptedBackend, encrypted
+from twistedkv.storage.keyring import MissingKeyError
+
+ROWS = [put(number, b"key%d" % number)._replace(value=MARKER * number**3) for number in range(2, 9)]
+RECORDS = {
+    (Bucket.AUTH_USERS, b"root"): MARKER,
+    (Bucket.AUTH_USERS, b"guest"): b"",
+    (Bucket.DIRECTORY, b"/1/a"): NODE.pack(0, 1, 1, 0, 0) + MARKER,
+    (Bucket.DIRECTORY_EVENTS, b"1"): MARKER,
+    (Bucket.CLUSTER, FEATURE_LEVEL): b"2",
+    (Bucket.META, b"revision"): b"8",
+}
+
+
+def content(backend) -> bytes:
+    return hash_database(backend, lambda done, total: None)
+
+
+def change_key(backend) -> None:
+    while not backend.rewrite_some():
+        pass
+    while not backend.erase_some():
+        pass
+    backend.forget_former_keys()
+
+
+class ContractTests(BackendContract, SynchronousTestCase):
+    def setUp(self) -> None:
+        self.disk: dict[str, object] = {}
+        super().setUp()
+
+    def make_backend(self):
+        return encrypted(LastingBackend(self.disk), keyring(OLD))
+
+
+class EncryptedTests(SynchronousTestCase):
+    def setUp(self) -> None:
+        self.patch(database, "STEP_ROWS", 2)
+        self.directory = Path(self.mktemp()).resolve()
+        self.directory.mkdir()
+        self.url = f"sqlite:///{self.directory}/db"
+        self.backend = open_backend(self.url)
+
+    def open(self, *keys: bytes):
+        self.backend.close()
+        self.backend = encrypted(open_backend(self.url), keyring(*keys) if keys else None)
+        self.addCleanup(self.backend.close)
+        self.backend.open()
+        return self.backend
+
+    def fill(self, *keys: bytes) -> bytes:
+        backend = self.open(*keys)
+        backend.write(Batch(ROWS, dict(RECORDS)))
+        backend.count_at(b"a", b"z", EVERYTHING)  # fills key_revisions
+        if keys:
+            change_key(backend)
+        return content(backend)
+
+    def test_switching_on_and_a_new_key(self) -> None:
+        """With a restart after each step, the content stays equal, and nothing remains of the former form."""
+        expected = self.fill()
+        for keys, former in (((OLD,), MARKER), ((NEW, OLD), beginning(OLD))):
+            self.assertTrue(files_with(self.directory, former))
+            while not self.open(*keys).rewrite_some():
+                self.assertEqual(content(self.open(*keys)), expected)
+            change_key(self.backend)
+            self.assertEqual(files_with(self.directory, former), [])
+            self.assertEqual(content(self.open(keys[0])), expected)
+        sizes = self.backend.columns_at(b"a", b"z", EVERYTHING, 0).value_bytes
+        self.assertEqual(sizes, [len(row.value) for row in ROWS])
+
+    def test_a_backend_without_sql(self) -> None:
+        """It is encrypted, too, although it cannot overwrite a row."""
+        inner = BasicBackend()
+        inner.write(Batch(ROWS, dict(RECORDS)))
+        expected, backend = content(inner), EncryptedBackend(inner, keyring(OLD))
+        change_key(backend)
+        self.assertEqual(content(backend), expected)
+        self.assertNotIn(MARKER, b"".join(row.value for row in inner.scan(0, EVERYTHING, 100)))
+
+    def test_missing_keys(self) -> None:
+        """A start and a check name the key that they lack, also the former one during a change."""
+        self.fill(OLD)
+        self.open(NEW, OLD).rewrite_some()
+        self.assertIn(keyring(OLD).current, str(self.assertRaises(MissingKeyError, self.open, NEW)))
+        self.assertIn(keyring(NEW).current, str(self.assertRaises(MissingKeyError, self.open, OLD)))
+        self.assertRaises(MissingKeyError, load_state, self.open(), load_config({}, {}))
+        self.assertRaises(MissingKeyError, check_database, "db", open_backend(self.url), Faults(), print)
+
+    def test_earlier_releases(self) -> None:
+        """They find a feature level that they refuse."""
+        self.fill(OLD)
+        self.assertGreater(int(self.open().records(Bucket.CLUSTER)[FEATURE_LEVEL]), OWN_LEVEL)
+
+    def test_moved_values(self) -> None:
+        """A value under another key or revision, another user's record, and a plain value are refused."""
+        self.fill(OLD)
+        (row,), root = self.open().rows([pack(2)]), self.backend.records(Bucket.AUTH_USERS)[b"root"]
+        backend = self.open(OLD)
+        for forged in (row._replace(key=b"other"), row._replace(revision=pack(3)), row._replace(lease=1), ROWS[0]):
+            backend._sql.rewrite(Batch([forged], {(Bucket.AUTH_USERS, b"guest"): root}), resizes=False)
+            self.assertRaises(DamagedError, backend.rows, [forged.revision])
+        self.assertRaises(DamagedError, backend.records, Bucket.AUTH_USERS)
+
+    def test_views(self) -> None:
+        """They show the names of keys, and a word in place of the values."""
+        self.fill(OLD)
+        with closing(sqlite3.connect(self.directory / "db")) as connection:
+            for view, key in (("keys", "key2"), ("history", "key2"), ("directory", "/a")):
+                self.assertIn((key, "encrypted"), connection.execute(f"SELECT key, value FROM {view}").fetchall())

@@ -1,0 +1,1 @@
+"""Encryption at rest, with the keys of :mod:`twistedkv.storage.keyring`: databases, backups and temporary files."""

@@ -1,0 +1,55 @@
+"""Reads the keys from ``--encryption-key-file`` or ``--encryption-key-command``."""
+
+from __future__ import annotations
+
+from base64 import b64decode
+from threading import Event
+from typing import Final
+
+from twistedkv.config.options import Config
+from twistedkv.storage.backend import BackendError
+from twistedkv.storage.keyring import KEY_BYTES, Keyring
+from twistedkv.storage.sql.passwords import run_password_command
+
+_MAX_BYTES: Final = 1 << 16
+_MAKE: Final = "`openssl rand -base64 32` prints a new key"
+
+
+def keyring_of(config: Config) -> Keyring | None:
+    """See :func:`read_keyring`."""
+    return read_keyring(config.encryption_key_file, config.encryption_key_command)
+
+
+def read_keyring(file: str, command: str) -> Keyring | None:
+    """The keys in a file or in the output of a command; None if both are empty. Blocks.
+
+    Raises:
+        BackendError: there are no valid keys. The message has nothing of the content.
+    """
+    if not (file or command):
+        return None
+    if file and command:
+        raise BackendError("use only one of --encryption-key-file and --encryption-key-command")
+    source = file or "the output of --encryption-key-command"
+    try:
+        if command:
+            text = run_password_command(command, Event(), is_one_line=False)
+        else:
+            with open(file, "rb") as opened:
+                text = opened.read(_MAX_BYTES).decode("latin-1")
+    except OSError as error:
+        raise BackendError(f"cannot read the encryption key in {file}: {error.strerror}") from error
+    except ValueError as error:
+        raise BackendError(f"--encryption-key-command {error}") from None
+    keys = []
+    for number, line in enumerate(text.splitlines(), 1):
+        if word := line.partition("#")[0].strip():
+            try:
+                keys.append(bytes.fromhex(word) if len(word) == 2 * KEY_BYTES else b64decode(word, validate=True))
+            except ValueError:
+                keys.append(b"")
+            if len(keys[-1]) != KEY_BYTES:
+                raise BackendError(f"line {number} of {source} is not a key of 32 bytes in Base64 or hex; {_MAKE}")
+    if not keys:
+        raise BackendError(f"{source} has no encryption key; {_MAKE}")
+    return Keyring(keys, source)
