@@ -113,7 +113,7 @@ class KeyChanger(PeriodicTask, Collector):
             await self._state.database.run(lambda _: self._keyring.adopt(keyring))
 
     async def _drop_old_log(self) -> None:
-        """Delete all present segments of the WAL, as soon as the database has their entries."""
+        """Delete the segments of the WAL that have a former key or none, as soon as the database has their entries."""
         writer = self._wal.writer
         await writer.run(lambda wal: wal.retire_segments())
         while writer.wal.has_retired_segments:
@@ -121,6 +121,7 @@ class KeyChanger(PeriodicTask, Collector):
             await deferLater(self._clock, WAIT_S)
 
     def _failed(self, failure: Failure) -> None:
+        assert failure.value is not None
         if failure.check(CancelledError, MustStopError, StoppedError) or not self._unchanged.is_new(failure.value):
             return
         if failure.check(BackendError, WALError, OSError):

@@ -51,7 +51,7 @@ _ROW: Final = struct.Struct(">xQQQq")  # with the key, the place of a row; that 
 # What has no values. A backend's other attributes are hidden, so that a new fast path cannot return ciphertext.
 _PASSED: Final = (
     *("close", "sync", "compact", "size", "defragment", "keys_at", "count_at", "last_indexed"),
-    *("last_time", "times", "first_after", "scan_times", "is_remote", "interrupt"),
+    *("last_time", "times", "first_after", "scan_times", "is_remote", "interrupt", "scrub", "set_aside"),
 )
 
 
@@ -202,7 +202,7 @@ class EncryptedBackend:
         rows, has_more = scan_page(self.inner, done + 1, last_of(MAX_MAIN), STEP_ROWS, STEP_BYTES)
         batch.rows = self._open_rows(row for row in rows if not (row.tombstone or self.keyring.is_current(row.value)))
         batch.records[_PROGRESS] = b"%d" % (rows[-1].revision if rows else max(done, 0))
-        self._sql.rewrite(self._seal(batch), resizes=PLAIN in self.needed)
+        self._sql.rewrite(self._seal(batch))
         return not has_more
 
     def erase_some(self) -> bool:
@@ -213,7 +213,7 @@ class EncryptedBackend:
         """Record durably that only the current key is needed. Call :meth:`rewrite_some` right before."""
         marks = Batch(records=_marks([self.keyring.current]))
         if self._sql:
-            self._sql.rewrite(marks, resizes=False)  # if a server loses the steps, it must lose this, too
+            self._sql.rewrite(marks)  # if a server loses the steps, it must lose this, too
         else:
             self.inner.write(marks)
         self.inner.sync()

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from typing import Final
 
-from sqlalchemy import Connection, LargeBinary, bindparam, delete, inspect, select, update
+from sqlalchemy import Connection, LargeBinary, bindparam, delete, insert, inspect, select, update
 
 from twistedkv.storage.backend import Batch, DamagedError
 from twistedkv.storage.keyring import MARK, Keyring, unseal
 from twistedkv.storage.sql.backend import SQLBackend
-from twistedkv.storage.sql.schema import authority, key_revisions, raft_log, revisions
+from twistedkv.storage.sql.schema import authority, entries_of_rows, key_revisions, raft_log, revisions
 
 _AUTHORITY: Final = b"certificate authority"  # the place of its key
 
@@ -25,23 +25,21 @@ class SQLRewriter:
         """None for another kind of backend."""
         return cls(backend) if isinstance(backend, SQLBackend) else None
 
-    def rewrite(self, batch: Batch, resizes: bool) -> None:
-        """Write records, and rows that exist already, in one transaction. If a server loses it, it is not repeated.
-
-        Args:
-            resizes: whether the lengths of the values may change.
-        """
-        entry, rows = key_revisions.c, batch.rows
-        with self._backend._connected() as connection, self._backend._transaction(connection):
-            if rows:
-                connection.execute(delete(revisions).where(revisions.c.revision.in_([row.revision for row in rows])))
-            self._backend._write_batch(connection, batch)
-            if rows and resizes:
-                same = self._backend.dialect.equal(entry.key, bindparam("name", type_=LargeBinary))
-                connection.execute(
-                    update(key_revisions).where(same, entry.revision == bindparam("number")),
-                    [{"name": row.key, "number": row.revision, "value_bytes": len(row.value)} for row in rows],
-                )
+    def rewrite(self, batch: Batch) -> None:
+        """Write records, and rows that exist already, in one transaction. If a server loses it, it is not repeated."""
+        backend, entry, dialect = self._backend, key_revisions.c, self._backend.dialect
+        is_chosen = revisions.c.revision.in_([row.revision for row in batch.rows])
+        with backend._connected() as connection, backend._transaction(connection):
+            connection.execute(delete(revisions).where(is_chosen))
+            backend._write_batch(connection, batch)
+            last = backend._indexed
+            if indexed := [{"name": row.key, "at": row.revision} for row in batch.rows if row.revision <= last]:
+                same = dialect.equal(entry.key, bindparam("name", type_=LargeBinary))
+                connection.execute(delete(key_revisions).where(same, entry.revision == bindparam("at")), indexed)
+                entries = entries_of_rows.with_only_columns(
+                    dialect.indexed(revisions.c.key), *entries_of_rows.selected_columns[1:]
+                ).where(is_chosen, revisions.c.revision <= last)
+                connection.execute(insert(key_revisions).from_select(entry.keys(), entries))
 
     def erase_some(self, keyring: Keyring) -> bool:
         """Give the CA in the database the current key, and take a step of :meth:`Dialect.erase`."""

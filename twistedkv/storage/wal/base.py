@@ -13,7 +13,7 @@ from bisect import bisect_right
 from collections.abc import Sequence
 
 from twistedkv.raft.messages import Entry, HardState, SnapshotMeta
-from twistedkv.storage.keyring import Keyring
+from twistedkv.storage.keyring import Keyring, key_id
 from twistedkv.storage.wal.format import RecordType, Recovered, WALError, encode_append, encode_snapshot, sealed_append
 
 NO_ANSWER_S = 5.0  # after this time, a server that has the WAL counts as unavailable
@@ -81,6 +81,7 @@ class DurableWAL(ABC):
     def __init__(self, keyring: Keyring | None = None) -> None:
         self._keyring = keyring
         self._metadata = b""
+        self._key_ids: set[str] = set()  # see WALContents; without those of retired segments
         self._retired = 0  # number of segments, from the first one on
         self.write_s = self.sync_s = 0.0
         self.bytes_written = 0
@@ -137,6 +138,8 @@ class DurableWAL(ABC):
                 raise ValueError(f"entries {first} to {last} after {self._last_index}, snapshot {self._snapshot.index}")
         state = self._hard_state if hard_state is None else hard_state
         kind, payload = sealed_append(self._keyring, self._metadata, encode_append(state, entries))
+        if self._keyring is not None:
+            self._key_ids.add(key_id(payload))
         self._write(kind, payload, last)
         self._hard_state = self._durable_state = state
         if entries:
@@ -194,8 +197,11 @@ class DurableWAL(ABC):
         Segments that recovery needs are kept: the last one, and those with entries after the last snapshot.
         """
 
-    def retire_segments(self) -> None:  # noqa: B027 - a WAL without segments has nothing to do
-        """Write no more to the present segments, so that :meth:`release` can delete all of them."""
+    def retire_segments(self) -> None:
+        """If any record lacks the current encryption key, end the segment, so that :meth:`release` can delete all."""
+        if self._keyring is not None and self._key_ids - {self._keyring.current}:
+            self._retire()
+            self._key_ids.clear()
 
     @property
     def has_retired_segments(self) -> bool:
@@ -225,6 +231,10 @@ class DurableWAL(ABC):
         Args:
             highest: the WAL's last index after this record; 0 for a snapshot.
         """
+
+    def _retire(self) -> None:
+        """End the segment, and set ``_retired``. Only needed if the location can encrypt."""
+        raise NotImplementedError
 
     def _end_segment_if_replaced(self) -> None:  # noqa: B027 - a WAL without segments has nothing to do
         """End the segment if a snapshot has replaced entries after its index.

@@ -215,7 +215,7 @@ class WAL(DurableWAL):
         self._retired -= released
         return released
 
-    def retire_segments(self) -> None:
+    def _retire(self) -> None:
         self._retired, self._limit = len(self._segments), self._offset
 
     def _abandon(self) -> None:
@@ -338,6 +338,7 @@ class WAL(DurableWAL):
                 what="a damaged record" if end.is_damaged else "which look like a write that a crash has interrupted",
             )
         recovered.written_s = path.stat().st_mtime
+        self._key_ids = recovery.contents.key_ids
         self._resume(recovered, recovery.contents.last_index)
         self._segments = [_Segment(end.name, end.highest_index) for end in recovery.ends]
         self._open_end(end)

@@ -53,7 +53,7 @@ from typing import NamedTuple
 from zlib import crc32
 
 from twistedkv.raft.messages import ConfState, Entry, EntryType, HardState, SnapshotMeta
-from twistedkv.storage.keyring import Keyring, unseal
+from twistedkv.storage.keyring import Keyring, key_id, unseal
 
 MAGIC = b"tkvwal\r\n"
 VERSION = 1
@@ -219,6 +219,7 @@ class WALContents:
 
     def __init__(self, keyring: Keyring | None = None) -> None:
         self.recovered = Recovered()
+        self.key_ids: set[str] = set()  # of the appends; empty text for those without encryption
         self._keyring = keyring
         self._is_sealed = False  # encryption is never switched off, so a later plain append is forged
         self._base: int | None = None  # one less than the index of entries[0]; None before the first segment
@@ -274,8 +275,10 @@ class WALContents:
         """
         match kind:
             case RecordType.APPEND if not self._is_sealed:
+                self.key_ids.add("")
                 return self._take_append(payload)
             case RecordType.SEALED:
+                self.key_ids.add(key_id(payload))
                 self._is_sealed, place = True, _PLACE + self.recovered.metadata
                 return self._take_append(unseal(self._keyring, payload, place, "the write-ahead log"))
             case RecordType.SNAPSHOT:

@@ -39,14 +39,18 @@ class FormatTests(SynchronousTestCase):
             self.assertNotIn("secret", str(self.assertRaises(BackendError, read_keyring, str(path), "")))
 
     def test_log(self) -> None:
-        """Its entries are hidden, and need their key."""
+        """Its entries are hidden, and need their key. Its segments are retired only if they have a former key."""
         path, entries = Path(self.mktemp()), [Entry(1, 1, MARKER)]
         with closing(WAL.create(path, b"me", segment_bytes=4096, keyring=keyring(OLD))) as wal:
             wal.append(HardState(1), entries)
+            wal.retire_segments()
+            self.assertFalse(wal.has_retired_segments)
         self.assertEqual(files_with(path, MARKER), [])
         for wrong in (None, keyring(NEW)):
             self.assertRaises(MissingKeyError, WAL.open, path, keyring=wrong)
         wal, recovered = WAL.open(path, keyring=keyring(NEW, OLD))
+        wal.retire_segments()
+        self.assertTrue(wal.has_retired_segments)
         wal.close()
         self.assertEqual(recovered.entries, entries)
 

@@ -184,6 +184,7 @@ class WALTable(DurableWAL):
             self._keep([row])
         written = select(database.unix_time(raft_log.c.written)).where(raft_log.c.number == self._last)
         contents.recovered.written_s = float(connection.execute(written).scalar_one())
+        self._key_ids = contents.key_ids
         self._resume(contents.recovered, contents.last_index)
         self._end_segment_if_replaced()
         self._failure = None
@@ -205,7 +206,7 @@ class WALTable(DurableWAL):
         self._retired -= released
         return released
 
-    def retire_segments(self) -> None:
+    def _retire(self) -> None:
         self.append(None, ())  # a segment does not end right after its prologue
         self._retired, self._segments[-1].size_bytes = len(self._segments), SEGMENT_BYTES
 
