@@ -7,6 +7,7 @@ import re
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.mysql import OnMySQL, run, server_url
+from tests.support.storage.checksums import ChecksumCases
 from tests.support.storage.databases import Rows
 from tests.support.storage.sqlpage import PageCases
 from tests.support.storage.views import ViewCases
@@ -59,3 +60,7 @@ class ViewTests(ViewCases, AsOwner, SynchronousTestCase):
 
 class PageTests(PageCases, AsOwner, SynchronousTestCase):
     """The queries on MySQL."""
+
+
+class ChecksumTests(ChecksumCases, AsOwner, SynchronousTestCase):
+    """Damage to the tables."""

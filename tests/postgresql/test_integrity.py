@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.postgresql.schemacase import OnPostgreSQL
 from tests.support.servers.postgresql import new_schema
+from tests.support.storage.checksums import ChecksumCases
 from tests.support.walcase import entries
 from tests.unit.server.integrity.damage import FaultCase, SQLDamage
 from twistedkv.raft.messages import HardState, SnapshotMeta
@@ -64,3 +68,7 @@ class PostgreSQLCheckTests(SQLDamage, FaultCase):
         self.backend.replace(())
         self.create_wal(3)
         self.assertIn("only in its Raft log", str(self.assertRaises(BackendError, self.check, self.make_backend())))
+
+
+class ChecksumTests(ChecksumCases, OnPostgreSQL, SynchronousTestCase):
+    """Damage to the tables."""

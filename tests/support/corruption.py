@@ -1,4 +1,4 @@
-"""Changes the data of a member as a faulty disk would."""
+"""Changes the data of a member as a bug would, so that no checksum shows it."""
 
 import sqlite3
 
@@ -13,7 +13,10 @@ def corrupt(member: ServerProcess, key: bytes) -> None:
         return
     database = sqlite3.connect(member.directory / "data" / "twistedkv.db")
     with database:
-        changed = database.execute("UPDATE revisions SET value = ? WHERE key = ?", (b"rotten", key)).rowcount
+        database.execute("UPDATE key_revisions SET value_bytes = 6, checksum = NULL WHERE key = ?", (key,))
+        changed = database.execute(
+            "UPDATE revisions SET value = ?, checksum = NULL WHERE key = ?", (b"rotten", key)
+        ).rowcount
     database.close()
     if changed != 1:
         raise AssertionError(f"{changed} rows of {key!r} in the database of {member.name}")

@@ -41,7 +41,8 @@ from twistedkv.server.bootstrap.founding import BootstrapError
 from twistedkv.server.etcdfiles.database import SnapshotDamagedError
 from twistedkv.server.waiters import DeferredGroup
 from twistedkv.state.auth.store import ROOT
-from twistedkv.storage.backend import BackendError, DatabaseInUseError, DatabaseUnavailableError
+from twistedkv.storage.backend import BackendError, DamagedError, DatabaseInUseError, DatabaseUnavailableError
+from twistedkv.storage.mvcc.fetching import RowsGoneError
 from twistedkv.storage.wal.base import WALUnavailableError
 from twistedkv.storage.wal.files import WALDamagedError, WALError
 
@@ -65,6 +66,8 @@ _EXPECTED = (
 )
 
 _RETRY_S: Final = 1.0  # between a standby's attempts to open the database
+_HEALINGS: Final = 3  # within the following time; after that, the disk is not to be trusted
+_HEALINGS_S: Final = 600.0
 _READY_TIMEOUT_S: Final = 5.0  # how long a call from this process waits for the start
 
 _log = Logger()
@@ -74,12 +77,14 @@ class _Phase(Enum):
     """What a :class:`MemberService` is doing. The value tells a client why its call is refused.
 
     The phases follow each other in this order; WAITING may be skipped. Each can lead to FAILED, or back to STOPPED.
+    A damaged database leads to HEALING, and from there to STARTING.
     """
 
     STOPPED = "it is not running"
     STARTING = "it is still starting"
     WAITING = "it waits as a standby, because another process serves it"
     SERVING = ""
+    HEALING = "its database is damaged"  # while its children stop
     FAILED = "it has failed"  # until the next start
 
 
@@ -120,6 +125,7 @@ class MemberService(OrderedMultiService):
         self._ready = DeferredGroup[None]()
         self._waiting = DeferredGroup[None]()
         self._failed = DeferredGroup[BaseException]()
+        self._healed_s: list[float] = []  # when damage was found
         self._closing = DeferredLock()
         self._scheduled_close: IDelayedCall | None = None  # after a failure
         self._announcement: IDelayedCall | None = None  # that this process waits as a standby
@@ -184,7 +190,7 @@ class MemberService(OrderedMultiService):
 
     async def _accept(self, user: str) -> IProtocol:
         """Accept a connection from this process. Raises ConnectionRefusedError with the reason if it cannot."""
-        if self._phase in (_Phase.STARTING, _Phase.WAITING):
+        if self._phase in (_Phase.STARTING, _Phase.WAITING, _Phase.HEALING):
             with suppress(Exception):  # the phase has the reason
                 await self.when_ready().addTimeout(_READY_TIMEOUT_S, self._reactor)
         if self._phase is _Phase.SERVING:
@@ -197,6 +203,8 @@ class MemberService(OrderedMultiService):
         try:
             await self._start()
         except Exception as error:
+            if self._phase is _Phase.HEALING:
+                return
             if self.running or not isinstance(error, CancelledError):  # otherwise, it was stopped while starting
                 self._fail("the member could not start: {reason}", error)
 
@@ -207,7 +215,7 @@ class MemberService(OrderedMultiService):
             self.add("certificates", certificates := CertificatesService(self.config, self._reactor))
             await self.start_children()
             await self._start_with_retries(certificates)
-        if self._phase is _Phase.FAILED:
+        if self._phase in (_Phase.FAILED, _Phase.HEALING):
             return  # the member has stopped itself, and is about to be closed
         if self.config.makes_client_certificates and any(url.secure for url in self.config.listen_client_urls):
             explain_certificates(certificates.config)
@@ -237,7 +245,33 @@ class MemberService(OrderedMultiService):
 
     def _halt(self, error: BaseException) -> None:
         """Called when the member must stop itself, possibly while it is starting."""
+        if isinstance(error, RowsGoneError):  # while an entry is applied, no compaction can have deleted them
+            error = DamagedError("the database is damaged: the row of a key is missing")
+        now_s = self._reactor.seconds()
+        self._healed_s = [each for each in self._healed_s if each > now_s - _HEALINGS_S]
+        if isinstance(error, DamagedError) and self.running and len(self._healed_s) < _HEALINGS:
+            from twistedkv.app.data.healing import note_damage  # loads the whole server
+
+            try:
+                note_damage(self.config.data_dir, error)
+            except OSError as problem:
+                _log.error("cannot heal the database: {problem}", problem=problem)
+            else:
+                self._healed_s.append(now_s)
+                self._phase = _Phase.HEALING
+                self._scheduled_close = self._reactor.callLater(0, self._closing.run, self._start_again)
+                return
         self._fail("the member stopped itself: {reason}", error)
+
+    async def _start_again(self) -> None:
+        """Stop all children and start new ones, which find the note about the damage."""
+        self._starting.cancel()
+        await self._starting
+        with suppress(Exception):  # it was logged
+            await self.stop_children()
+        if self.running:
+            self._phase = _Phase.STARTING
+            self._starting = Deferred.fromCoroutine(self._try_to_start())
 
     def _fail(self, message: str, error: BaseException) -> None:
         if self._phase is _Phase.FAILED:

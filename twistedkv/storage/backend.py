@@ -251,7 +251,7 @@ class DatabaseUnavailableError(BackendError):
     """The database server cannot be reached, or accepts no connection at the moment."""
 
 
-class DamagedError(BackendError):
+class DamagedError(BackendError, MustStopError):
     """The database returned something other than was written to it, or found its own file malformed.
 
     Repeating the call does not help, and nothing that the database holds can be trusted any more.

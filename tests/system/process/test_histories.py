@@ -49,7 +49,9 @@ class OtherHistoryTests(OneMemberCase):
         shutil.unpack_archive(ROOT / "tests/support/released/ac89dbc.tar.xz", self.directory / "released")
         old = self.directory / "released" / "data"
         with closing(sqlite3.connect(old / "twistedkv.db")) as database, database:
-            database.execute("INSERT INTO bucket_meta VALUES (?, ?)", (META_HISTORY, new_history()))  # as by a restore
+            database.execute(
+                "INSERT INTO bucket_meta (key, value) VALUES (?, ?)", (META_HISTORY, new_history())
+            )  # as by a restore
         shutil.rmtree(self.data)
         old.rename(self.data)
         self.assertIn("is not the database of this write-ahead log", self.refused())

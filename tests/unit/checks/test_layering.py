@@ -15,7 +15,7 @@ from tests import ROOT
 ORDER = {
     "twistedkv": "errors privatefiles reactor slices turns gocompat pb config raft storage plugins state protocols "
     "client admin server api console app cli embed testing",
-    "twistedkv.storage": "backend columns interfaces paging previous mvcc wal sql mysql postgresql",
+    "twistedkv.storage": "backend checksums columns interfaces paging previous mvcc wal sql mysql postgresql",
     "twistedkv.client": "methods awaitable transport finding kv concurrency",
     "twistedkv.server": "ids repeatederror waiters metrics auth integrity versions watch persistence bootstrap "
     "etcdfiles snapshot backup core parts peersite member builder membership lease tasks",

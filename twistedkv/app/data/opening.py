@@ -11,12 +11,14 @@ from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IDelayedCall
 from twisted.logger import Logger
 
+from twistedkv.app.data import healing
+from twistedkv.app.data.fetching import Fetcher
 from twistedkv.app.data.urls import RECORD_NAME, former_storage, open_backend, recorded_storage, without_password
 from twistedkv.app.data.wal import choose_location, delete_moved_wal, find_wal, missing_wal
 from twistedkv.app.freeports import check_ports
 from twistedkv.config.options import ClusterState, Config
 from twistedkv.pb.etcdserver_pb2 import Metadata
-from twistedkv.protocols.tls.layer import ClientContext
+from twistedkv.protocols.tls.layer import ClientContext, ServerContext
 from twistedkv.raft.messages import HardState
 from twistedkv.reactor import Reactor
 from twistedkv.server.bootstrap.firststart import continue_from_database, create_wal, force_alone, found_or_join
@@ -27,7 +29,7 @@ from twistedkv.server.ids import META_CLUSTER, META_HISTORY, META_MEMBER, new_hi
 from twistedkv.server.persistence.worker import StorageWorker
 from twistedkv.server.snapshot.load import load_state
 from twistedkv.state.apply import Loaded
-from twistedkv.storage.backend import BackendError
+from twistedkv.storage.backend import BackendError, DamagedError
 from twistedkv.storage.capabilities import Capabilities
 from twistedkv.storage.wal.base import DurableWAL, WALLocation
 from twistedkv.storage.wal.directory import WALDirectory
@@ -46,7 +48,7 @@ class StorageService(Service):
     """Opens the database and the WAL, each on its own thread, and checks that they belong together.
 
     Args:
-        client_tls: for connections to other members.
+        server_tls, client_tls: for connections from and to other members.
         preloader: has the keys, if this process has waited as a standby.
         while_loading: returns a context manager that is active while all keys are loaded.
     """
@@ -59,15 +61,17 @@ class StorageService(Service):
         self,
         config: Config,
         reactor: Reactor,
+        server_tls: ServerContext | None,
         client_tls: ClientContext | None,
         preloader: KeyPreloader | None,
         while_loading: Callable[[], AbstractContextManager[None]],
     ) -> None:
         self.worker, self.wal_worker = StorageWorker(reactor), StorageWorker(reactor)
         self.remotes = {}
+        self.is_healing = False  # the database replaces a damaged one; see twistedkv.app.data.healing
         self._config = config
         self._reactor = reactor
-        self._client_tls = client_tls
+        self._server_tls, self._client_tls = server_tls, client_tls
         self._preloader = preloader
         self._while_loading = while_loading
         self._backend = open_backend(config.storage, config.storage_password_command)
@@ -124,9 +128,21 @@ class StorageService(Service):
             if place is not None:
                 # Before the database, because this ends the session of a suspended process, which still locks it.
                 wal, recovered = await self._open_wal(place)
-            await self.worker.run(backend.open)
-            keys = await preloader.finish() if preloader else None
-            loaded = await self.worker.run(load_state, backend, config, keys)
+            # Without this member's log, or with another --storage than before, the data may be somebody else's.
+            is_own = place and recorded_storage(config.data_dir) and not former_storage(config.data_dir, config.storage)
+            loaded = await self._load(recovered if is_own else None)
+        if self.is_healing and loaded.applied_meta.index < recovered.snapshot.index:
+            _log.warn("healing: the log does not reach back far enough; waiting for the data from the leader")
+            tls = self._server_tls, self._client_tls
+            fetcher = Fetcher(config, self._reactor, *tls, backend, self.worker, self.wal_worker)
+            recovered = await fetcher.fetch(wal, recovered)
+            self.remotes = fetcher.remotes
+            with self._while_loading():
+                loaded = await self.worker.run(load_state, backend, config)
+            what = f"a snapshot at index {loaded.installed}" if loaded.installed else "the beginning of the log"
+            _log.info("healing: received {what}", what=what)
+        elif self.is_healing:
+            _log.info("healing: filling the database from this member's log")
         urls = tuple(map(str, config.initial_advertise_peer_urls))
         if place is None:
             _check_same_storage(config, location)
@@ -170,6 +186,32 @@ class StorageService(Service):
                 force_alone, wal, recovered, loaded.membership, applied.index, me, urls
             )
         self.contents = MemberStorage(me, cluster, backend, loaded, wal, recovered, identity.History)
+
+    async def _load(self, wal: Recovered | None) -> Loaded:
+        """Open and load the database. A damaged one is replaced by an empty one, if ``wal`` belongs to it."""
+        config, backend, preloader, run = self._config, self._backend, self._preloader, self.worker.run
+        note = await run(healing.read_note, config.data_dir) if wal else None
+        if not note:
+            self.is_healing = note is not None
+            try:
+                await run(backend.open)
+                loaded = await run(load_state, backend, config, await preloader.finish() if preloader else None)
+                if wal and loaded.store.revision > 1 and not loaded.applied_meta.index:
+                    raise DamagedError("the database is damaged: it has keys, but no applied index")
+                return loaded
+            except DamagedError as error:
+                if wal is None:
+                    raise
+                await run(backend.close)
+                await run(healing.note_damage, config.data_dir, error)
+                note = await run(healing.read_note, config.data_dir)
+        elif preloader:
+            await preloader.finish()  # its keys are from the damaged database
+        assert wal is not None
+        self.is_healing = True
+        await run(healing.discard, config, backend, wal, note or "")
+        await run(backend.open)
+        return await run(load_state, backend, config)
 
     async def _open_wal(self, location: WALLocation) -> tuple[DurableWAL, Recovered]:
         wal, recovered = await self.wal_worker.run(location.open)

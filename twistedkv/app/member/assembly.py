@@ -20,6 +20,7 @@ from twisted.logger import Logger
 
 from twistedkv.api.audit import Audit
 from twistedkv.api.v2.stats import V2Stats
+from twistedkv.app.data import healing
 from twistedkv.app.data.lastindex import LastIndex
 from twistedkv.app.data.opening import StorageService
 from twistedkv.app.data.urls import record_storage
@@ -106,7 +107,8 @@ async def start_member(
             context.current()
 
     # Open the database and the WAL, and build the member from their contents.
-    tree.add("storage", storage := StorageService(config, reactor, peer_client_tls, preloader, while_loading))
+    storage = StorageService(config, reactor, peer_server_tls, peer_client_tls, preloader, while_loading)
+    tree.add("storage", storage)
     await tree.start_children()
     contents = storage.contents
     peer_metrics = PeerMetrics(contents.member_id, monotonic)
@@ -161,6 +163,10 @@ async def start_member(
     tree.add("tasks", tasks := BackgroundTasks(member))
     await tree.start_children()
     await tasks.become_ready()
+    if storage.is_healing:
+        await member.state.database.make_durable()
+        await storage.worker.run(healing.finish, config.data_dir)
+        _log.warn("healed: the database is complete again, at revision {revision}", revision=applier.store.revision)
     ports.on_client.append(keeper.saw)
     tree.add("certificate-register", keeper)
     await tree.start_children()

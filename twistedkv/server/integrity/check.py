@@ -15,6 +15,7 @@ from twistedkv.storage.backend import (
     Backend,
     BackendError,
     Bucket,
+    DamagedError,
     RevisionTime,
     TimedBackend,
     last_of,
@@ -56,6 +57,14 @@ def check_database(name: str, backend: Backend, faults: Faults, progress: OnRevi
     Raises:
         BackendError: it cannot be opened, or has no data.
     """
+    try:
+        return _check_database(name, backend, faults, progress)
+    except DamagedError as error:
+        faults.add(Repair.REPLACE, str(error))
+        return None
+
+
+def _check_database(name: str, backend: Backend, faults: Faults, progress: OnRevision) -> Content | None:
     if not isinstance(backend, SQLBackend):
         with closing(backend):
             backend.open()
@@ -69,7 +78,10 @@ def check_database(name: str, backend: Backend, faults: Faults, progress: OnRevi
         if faults.count:
             return None
         _check_wal(name, reader, faults)
+        # Damage ends a read, so what is wrong with the data is described first, from the rows as they are.
         content = _check_content(name, reader, reader.stored_bytes(), faults, progress)
+        if not faults.count:
+            reader.verify()
         _check_index(reader, faults)
         return content
 

@@ -28,6 +28,7 @@ from twistedkv.state.v2.records import count_changes, record_changes
 from twistedkv.storage.backend import Backend, BackendError, Batch, Bucket, Size, main_of
 from twistedkv.storage.capabilities import Capabilities
 from twistedkv.storage.mvcc.fetching import Query, read_pairs
+from twistedkv.storage.mvcc.store import META_LIVE
 
 BACKLOG_ROWS = 50_000  # if more rows than this wait to be written, applying pauses
 BACKLOG_BYTES = 64 << 20
@@ -214,6 +215,8 @@ class MemberDatabase:
         self._reported_rows = self._reported_bytes = 0
         self._before_write, self._after_write = self._after_write, self._store.revision
         batch = self._store.take_batch()
+        if batch:
+            batch.records[Bucket.META, META_LIVE] = b"%d %d" % (self._store.revision, self._store.index.revision_sum)
         # Some changes may not have been reported yet, because a reply to an entry has caused this write.
         self.times.record(self._store.revision, self.applier.applied_index)
         batch.times = self.times.take()

@@ -27,9 +27,9 @@ from twistedkv.state.cluster.members import Membership
 from twistedkv.state.cluster.register import Register
 from twistedkv.state.lease import Lessor, load_leases, min_ttl_s
 from twistedkv.state.v2.records import META_DIRECTORY_INDEX, load_or_create
-from twistedkv.storage.backend import Backend, BackendError, Batch, Bucket, TimedBackend
+from twistedkv.storage.backend import Backend, BackendError, Batch, Bucket, DamagedError, TimedBackend
 from twistedkv.storage.mvcc.loading import load
-from twistedkv.storage.mvcc.store import Store
+from twistedkv.storage.mvcc.store import META_LIVE, Store
 
 
 def load_state(backend: Backend, config: Config, keys: Store | None = None) -> Loaded:
@@ -47,6 +47,11 @@ def load_state(backend: Backend, config: Config, keys: Store | None = None) -> L
     lessor = Lessor(shortest_s, load_leases(backend.records(Bucket.LEASES)))
     lessor.reattach(store.index.leased())
     cluster, meta = backend.records(Bucket.CLUSTER), backend.records(Bucket.META)
+    revision, _, revision_sum = meta.get(META_LIVE, b"0").partition(b" ")
+    if int(revision) == store.revision and int(revision_sum) != store.index.revision_sum:
+        raise DamagedError(
+            f"the database is damaged: it does not have the keys that it had at revision {store.revision}"
+        )
     members, removed = backend.records(Bucket.MEMBERS), backend.records(Bucket.MEMBERS_REMOVED)
     membership = Membership.from_records(members, removed, config.max_learners)
     version = cluster.get(CLUSTER_VERSION, b"").decode()

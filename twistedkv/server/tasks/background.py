@@ -21,6 +21,7 @@ from twistedkv.server.tasks.clusterversion import ClusterVersion
 from twistedkv.server.tasks.corruption import HASHKV_PATH, CompactionHashCheck, CorruptionCheck, answer_hash, hash_at
 from twistedkv.server.tasks.periodic import PeriodicTask
 from twistedkv.server.tasks.publish import publish
+from twistedkv.server.tasks.scrub import Scrub
 from twistedkv.server.tasks.v2expiry import V2Expiry
 
 
@@ -80,6 +81,7 @@ class BackgroundTasks(MultiService):
         self._add("corruption-check", self._check)
         self._add("compaction-hash-check", hash_check)
         self._add("v2-expiry", expiry)
+        self._add("scrub", Scrub(state.database, clock))
         if retention := config.auto_compaction_retention:
             kind = RevisionCompaction if config.auto_compaction_mode is CompactionMode.REVISION else PeriodicCompaction
             compaction = kind(retention=retention, store=applier.store, node=node, proposer=proposer, clock=clock)

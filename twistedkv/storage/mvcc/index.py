@@ -46,6 +46,7 @@ class KeyIndex:
         self.chunks: list[Chunk] = []  # none is empty, unless it is the only one
         self._firsts: list[bytes] = []  # for each chunk but the first: a key between it and the chunk before
         self._sizes: list[int] = []  # the number of keys in each chunk
+        self._sums: list[int] = []  # of the revisions in each chunk
         self._length = 0
         self._epoch = 0  # chunks of other epochs are shared with readers
         self._next_eviction = 0  # number of the chunk at which the next eviction starts
@@ -56,6 +57,11 @@ class KeyIndex:
 
     def __iter__(self) -> Iterator[bytes]:
         return (key for chunk in self.chunks for key in chunk.keys)
+
+    @property
+    def revision_sum(self) -> int:
+        """The sum of the packed revisions of all keys. It differs if a key is missing, outdated or revived."""
+        return sum(self._sums)
 
     # --- reading -----------------------------------------------------------------------------------
 
@@ -101,6 +107,7 @@ class KeyIndex:
         """A copy for reading, which later changes do not affect. It shares the chunks."""
         frozen = copy(self)
         frozen.chunks, frozen._firsts, frozen._sizes = self.chunks[:], self._firsts[:], self._sizes[:]
+        frozen._sums = self._sums[:]
         frozen.limit_bytes = 0  # see admit()
         self._epoch += 1
         return frozen
@@ -139,12 +146,14 @@ class KeyIndex:
         if new_key is None:
             added -= len(pairs[at] or b"")
             pairs[at] = pair
+            self._sums[number] += numbers[REVISION] - chunk.numbers[at * WIDTH + REVISION]
             NUMBERS.pack_into(chunk.numbers, at * NUMBERS.size, *numbers)
         else:
             chunk.keys.insert(at, new_key)
             pairs.insert(at, pair)
             chunk.numbers[at * WIDTH : at * WIDTH] = array("q", numbers)
             self._sizes[number] += 1
+            self._sums[number] += numbers[REVISION]
             self._length += 1
         chunk.resident_bytes += added
         self.resident_bytes += added
@@ -171,6 +180,7 @@ class KeyIndex:
             chunk.resident_bytes -= freed
             self.resident_bytes -= freed
             self._sizes[number] -= end - start
+            self._sums[number] -= sum(removed[0].column(REVISION))
             self._length -= end - start
         else:
             rest = self.chunks[number].part(0, start), self.chunks[other].part(end, self._sizes[other])
@@ -235,6 +245,7 @@ class KeyIndex:
         self.chunks[first:end] = chunks
         self._firsts[first:end] = [chunk.keys[0] if chunk else b"" for chunk in chunks]
         self._sizes[first:end] = sizes
+        self._sums[first:end] = [sum(chunk.column(REVISION)) for chunk in chunks]
 
     # --- the cache of values -----------------------------------------------------------------------
 

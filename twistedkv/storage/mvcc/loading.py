@@ -10,8 +10,8 @@ from twistedkv.storage.backend import (
     FROM_KEY,
     MAX_MAIN,
     Backend,
-    BackendError,
     Bucket,
+    DamagedError,
     PagedBackend,
     RevisionRow,
     last_of,
@@ -40,14 +40,15 @@ def load(backend: Backend, limit_bytes: int, chunk_keys: int = CHUNK_KEYS) -> St
     Writes nothing, because the disk may be full, and the start may still be refused.
 
     Raises:
-        BackendError: the database cannot be read, or its newest rows are missing.
+        BackendError: the database cannot be read.
+        DamagedError: rows are missing or damaged.
     """
     compacted, recorded = compacted_in(backend), int(backend.records(Bucket.META).get(META_REVISION, b"1"))
     last = last_of(MAX_MAIN)
     newest = bisect_left(range(MAX_MAIN + 1), True, key=lambda main: not backend.scan(pack(main), last, 1)) - 1
     revision = max(newest, compacted, 1)
     if revision < recorded:
-        raise BackendError(
+        raise DamagedError(
             f"the database has lost rows: it ends at revision {revision} instead of {recorded}; restore a backup, or "
             "replace this member of the cluster"
         )
@@ -85,6 +86,8 @@ def _load_keys_at(backend: PagedBackend, last: int, index: KeyIndex) -> None:
             if has_room:
                 revisions = chunk.column(REVISION)
                 chunk.pairs = list(map(read_pairs(backend, revisions).get, revisions))
+                if None in chunk.pairs:
+                    raise DamagedError("the database is damaged: the row of a key is missing")
             index.append(chunk)
         if len(columns.keys) < size * PAGE_CHUNKS:
             index.evict()  # the keys count, too

@@ -30,6 +30,7 @@ from twistedkv.storage.mvcc.ranges import PageTotals, Selection, keys_needed, se
 from twistedkv.storage.mvcc.spliced import Insertion, Spliced
 
 META_REVISION = b"revision"  # decimal; the store's revision as of the last batch
+META_LIVE = b"live_keys"  # a revision and KeyIndex.revision_sum at that revision, decimal; written by members
 META_COMPACTION_DONE = b"finished_compact_revision"  # decimal; compaction has deleted rows up to it
 
 FEW_KEYS: Final = 16  # the rows and events for a delete of more keys are created when they are read

@@ -41,6 +41,7 @@ from sqlalchemy.exc import DBAPIError, OperationalError, SQLAlchemyError
 from twisted.logger import Logger
 
 from twistedkv.storage.backend import BackendError, DatabaseInUseError, DatabaseUnavailableError, RevisionRow, Size
+from twistedkv.storage.checksums import with_checksums
 from twistedkv.storage.postgresql.copies import allow_copies
 from twistedkv.storage.postgresql.locks import ADVISORY_LOCK, keys_of
 from twistedkv.storage.postgresql.url import ENCODING, LOCATION
@@ -113,7 +114,7 @@ _COPY_HEADER = b"PGCOPY\n\xff\r\n\0" + bytes(8)
 _COPY_TRAILER = b"\xff\xff"
 _BEFORE_KEY = Struct(">hiqi")  # number of columns, revision, length of the key
 _BEFORE_VALUE = Struct(">iqiqiqi")  # create revision, version, lease, length of the value
-_AFTER_VALUE = (b"\0\0\0\1\0", b"\0\0\0\1\1")  # not a tombstone, a tombstone
+_AFTER_VALUE = Struct(">i?iq")  # tombstone, checksum
 # What to do about an error, by a part of its message, because libpq has no codes for failed connections, and one code
 # stands for all missing rights. The first match counts. {name} is the group in the pattern.
 ADVICE_BY_TEXT = (
@@ -505,12 +506,12 @@ def check_replicated(connection: Connection) -> None:
 def _copied(rows: Iterable[RevisionRow]) -> Iterator[bytes]:
     """The rows in the binary format of COPY, in parts."""
     data = bytearray(_COPY_HEADER)
-    for revision, key, create_revision, version, lease, value, tombstone in rows:
-        data += _BEFORE_KEY.pack(7, 8, revision, len(key))
+    for revision, key, create_revision, version, lease, value, tombstone, checksum in with_checksums(rows):
+        data += _BEFORE_KEY.pack(8, 8, revision, len(key))
         data += key
         data += _BEFORE_VALUE.pack(8, create_revision, 8, version, 8, lease, len(value))
         data += value
-        data += _AFTER_VALUE[tombstone]
+        data += _AFTER_VALUE.pack(1, tombstone, 8, checksum)
         if len(data) >= COPIED_BYTES:
             yield bytes(data)
             data.clear()

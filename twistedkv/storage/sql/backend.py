@@ -9,6 +9,7 @@ the tables has to be checked first: see :meth:`SQLBackend._connect`.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import cache, cached_property
@@ -35,18 +36,23 @@ from sqlalchemy.exc import ArgumentError, SQLAlchemyError
 from twistedkv.errors import InvariantError
 from twistedkv.slices import SLICE, in_slices
 from twistedkv.storage.backend import (
+    FROM_KEY,
     MAX_MAIN,
     Batch,
     Bucket,
+    DamagedError,
     RevisionRow,
     RevisionTime,
     Size,
     last_of,
     main_of,
 )
+from twistedkv.storage.checksums import record_checksum, verify_row, with_checksums
 from twistedkv.storage.columns import FIELDS
-from twistedkv.storage.paging import KeyColumns, Page, Visit
+from twistedkv.storage.paging import PAGE_BYTES, KeyColumns, Page, Visit
 from twistedkv.storage.previous import PreviousRow
+from twistedkv.storage.sql.checks.records import SUMS, read_records, read_sums, sum_of, sums_record
+from twistedkv.storage.sql.checks.rows import Gaps, add_checksums, check_entries, check_exist, unchecked
 from twistedkv.storage.sql.commits import MARK, Commits, DatabaseChangedError
 from twistedkv.storage.sql.compaction import Compaction
 from twistedkv.storage.sql.dialect import NO_LIMIT, Dialect, SeekingDialect, disconnect
@@ -76,11 +82,13 @@ from twistedkv.storage.sql.views.queries import update_views
 from twistedkv.storage.wal.base import WALLocation
 
 # Rows or records per statement, largest first. The driver releases the interpreter lock for each statement, which costs
-# more than a row while the reactor is busy. 128 rows are 896 parameters; SQLite before 3.32 allowed 999.
-ROWS_PER_STATEMENT = (128, 32, 8, 1)
+# more than a row while the reactor is busy. 120 rows are 960 parameters; SQLite before 3.32 allowed 999.
+ROWS_PER_STATEMENT = (120, 32, 8, 1)
 STATEMENT_BYTES = 4 << 20  # of keys and values, unless there is one row; the driver copies them in one go
 SORTED_RECORDS = 10_000  # at a time, which holds the interpreter lock for about 3 ms
 INDEX_EVERY_ROWS = 50_000  # maximum lag of key_revisions; catching up takes about 150 ms
+SCRUB_ROWS = 1_000  # per step of the scan; takes about 10 ms
+_FAILURES = (SQLAlchemyError, UnicodeDecodeError)  # sqlite3 cannot decode a message that quotes a damaged schema
 _LAST = last_of(MAX_MAIN)
 
 
@@ -94,7 +102,9 @@ class SQLBackend:
         self.takes_lazy_batches = True
         self.wal_location = wal_location
         self.use_password_command = dialect.use_password_command if dialect.is_remote else None
+        self.set_aside = getattr(dialect, "set_aside", None)
         self._dialect = dialect
+        self._gaps = Gaps(lambda: self.records(Bucket.META))
         self._seeking = dialect if isinstance(dialect, SeekingDialect) else None
         self._times = RevisionTimes() if self._seeking else PlainRevisionTimes()
         self._index_rows = index_rows(dialect)
@@ -114,7 +124,7 @@ class SQLBackend:
             self._engine = self._dialect.engine()
             self._commits = Commits(self._dialect.display_url) if self.is_remote else None
             self._connect(self._engine, is_first=True)
-        except (SQLAlchemyError, ImportError) as error:  # ImportError: the driver is missing
+        except (*_FAILURES, ImportError) as error:  # ImportError: the driver is missing
             self.close()
             raise self._dialect.failure(error) from error
         except BaseException:
@@ -139,7 +149,7 @@ class SQLBackend:
         try:
             with engine.connect() as connection:
                 yield SQLReader(connection, self._dialect)
-        except SQLAlchemyError as error:
+        except _FAILURES as error:
             raise self._dialect.failure(error) from error
         finally:
             engine.dispose()
@@ -197,24 +207,42 @@ class SQLBackend:
             self._dialect.sync(connection)
 
     def records(self, bucket: Bucket) -> dict[bytes, bytes]:
-        table = buckets[bucket]
         with self._connected() as connection:
-            found = dict(starmap(restore, self._dialect.rows(connection, select(*table.c["key", "value"]), {})))
-        if bucket is Bucket.META:
-            found.pop(MARK, None)
-        return found
+            return read_records(self._dialect, connection, bucket)
 
     def scan(self, first: int, last: int, limit: int) -> list[RevisionRow]:
         return self.scan_page(first, last, limit, NO_LIMIT).rows
 
     def scan_page(self, first: int, last: int, limit: int, limit_bytes: int) -> Page:
         with self._connected() as connection:
-            return self._rows.scan(connection, first, last, limit, limit_bytes)
+            page = self._rows.scan(connection, first, last, limit, limit_bytes)
+        self._gaps.check(first, [row[0] for row in page.rows], 0 if page.more else min(last, self._newest))
+        return page
 
     def visit_rows(self, first: int, last: int, visit: Visit) -> bool:
         """See :meth:`Dialect.visit_rows`."""
+        found: list[int] = []
+        damage: list[DamagedError] = []  # the driver would replace it by an error of its own
+        is_full = False
+
+        def verify(*row: Any) -> bool:
+            nonlocal is_full
+            try:
+                verify_row(*row)
+            except DamagedError as error:
+                damage.append(error)
+                return True
+            found.append(row[0])
+            is_full = visit(*row[:-1])
+            return is_full
+
         with self._connected() as connection:
-            return self._dialect.visit_rows(connection, first, last, visit)
+            if not self._dialect.visit_rows(connection, first, last, verify):
+                return False
+        if damage:
+            raise damage[0]
+        self._gaps.check(first, found, 0 if is_full else min(last, self._newest))
+        return True
 
     def rows(self, revisions: Sequence[int]) -> list[RevisionRow]:
         return self.rows_page(revisions, NO_LIMIT).rows
@@ -303,6 +331,42 @@ class SQLBackend:
         with self._connected() as connection:
             return self._dialect.defragment(connection)
 
+    def scrub(self) -> Iterator[None]:
+        """Verify all records, rows and entries, and add the checksums that earlier releases did not write.
+
+        Other calls may run between the steps. Rows that are written meanwhile are left to the next pass.
+        """
+        for bucket, table in buckets.items():
+            self.records(bucket)
+            old = select(*table.c["key", "value"]).where(table.c.checksum.is_(None), table.c.key != MARK)
+            while self._renew(bucket, old.limit(SCRUB_ROWS)):
+                yield
+        first, end = 0, self._newest
+        while rows := self.scan_page(first, end, SCRUB_ROWS, PAGE_BYTES).rows:
+            with self._connected() as connection:
+                check_entries(self._dialect, connection, first, min(rows[-1].revision, self._indexed))
+                if old_rows := unchecked(connection, rows):
+                    with self._transaction(connection):
+                        add_checksums(self._dialect, connection, old_rows)
+            first = rows[-1].revision + 1
+            yield
+        key = b"\0"
+        while (live := self.columns_at(key, FROM_KEY, self._indexed, SCRUB_ROWS)).keys:
+            with self._connected() as connection:
+                check_exist(connection, live.revisions)
+            key = live.keys[-1] + b"\0"
+            yield
+
+    def _renew(self, bucket: Bucket, query: Select[bytes, bytes]) -> bool:
+        """Write the records of ``query`` again. Returns whether there were any."""
+        with self._connected() as connection:
+            found = self._dialect.rows(connection, query, {})
+            if found:
+                with self._transaction(connection):
+                    records = {(bucket, key): value for key, value in starmap(restore, found)}
+                    self._write_batch(connection, Batch(records={**records}))
+        return bool(found)
+
     # Building all queries would take 20 ms, and most commands need few of them.
     @cached_property
     def _rows(self) -> RowPages | PlainRowPages:
@@ -350,13 +414,26 @@ class SQLBackend:
                 key, value = shorten(key, value)
             parameters = (key,) if value is None else (key, value)
             records.setdefault((bucket, value is None), []).append(parameters)
+        sums = read_sums(self._dialect, connection) if records else Counter()
         for (bucket, deletes), changed in records.items():
+            table = buckets[bucket]
+            sums[bucket.value] -= sum_of(connection, bucket, [record[0] for record in changed])
             if not deletes and not self._dialect.or_replace(["value"]):
                 self._execute(connection, buckets[bucket], True, [record[:1] for record in changed])
             fields = None if deletes else FIELDS.get(bucket)
             for some in in_slices(changed, SORTED_RECORDS):  # sorting halves the cost in SQLite
-                rows = [record + fields.of(record[1]) for record in some] if fields else some
-                self._execute(connection, buckets[bucket], deletes, sorted(rows, key=itemgetter(0)))
+                rows: Sequence[Any] = some
+                if not deletes:
+                    rows = [
+                        (key, value, *(fields.of(value) if fields else ()), record_checksum(table.name, key, value))
+                        for key, value in some
+                    ]
+                    sums[bucket.value] += sum(map(itemgetter(-1), rows))
+                self._execute(connection, table, deletes, sorted(rows, key=itemgetter(0)))
+        if records:
+            if not self._dialect.or_replace(["value"]):
+                self._execute(connection, buckets[Bucket.META], True, [(SUMS,)])
+            self._execute(connection, buckets[Bucket.META], False, [sums_record(sums)])
         self._execute(connection, revision_times, False, batch.times)
 
     def _execute(self, connection: Connection, table: Table, deletes: bool, rows: Sequence[Any]) -> None:
@@ -371,7 +448,11 @@ class SQLBackend:
                     and sum(sum(map(len, map(itemgetter(at), chunk))) for at in blobs) <= STATEMENT_BYTES
                 ):
                     break
-            parameters = self._dialect.flatten(chunk) if table is revisions else tuple(chain.from_iterable(chunk))
+            parameters = (
+                self._dialect.flatten(with_checksums(chunk))
+                if table is revisions
+                else tuple(chain.from_iterable(chunk))
+            )
             connection.exec_driver_sql(self._text(table, deletes, count), parameters)
             start += count
 
@@ -439,7 +520,7 @@ class SQLBackend:
             yield self._connection or self._connect(self._engine)
         except BaseException as error:
             self._roll_back()
-            if isinstance(error, SQLAlchemyError):
+            if isinstance(error, _FAILURES):
                 raise self._dialect.failure(error) from error
             raise
 

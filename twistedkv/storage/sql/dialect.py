@@ -36,8 +36,7 @@ from sqlalchemy import (
 from sqlalchemy.exc import DBAPIError, OperationalError, SQLAlchemyError
 from sqlalchemy.types import TypeEngine
 
-from twistedkv.storage.backend import BackendError, DatabaseUnavailableError, RevisionRow, Size
-from twistedkv.storage.paging import Visit
+from twistedkv.storage.backend import BackendError, DamagedError, DatabaseUnavailableError, RevisionRow, Size
 from twistedkv.storage.sql.passwords import run_password_command
 from twistedkv.storage.sql.views.expressions import Expressions
 from twistedkv.storage.wal.format import Recovered
@@ -195,8 +194,8 @@ class Dialect(ABC):
             except connection.dialect.loaded_dbapi.Error as error:  # SQLAlchemy does not see it
                 raise DBAPIError(None, None, error) from error
 
-    def visit_rows(self, connection: Connection, first: int, last: int, visit: Visit) -> bool:
-        """Call ``visit`` for the rows from ``first`` to ``last`` in order, until it returns true.
+    def visit_rows(self, connection: Connection, first: int, last: int, visit: Callable[..., bool]) -> bool:
+        """Call ``visit`` with all columns of the rows from ``first`` to ``last`` in order, until it returns true.
 
         Returns False and does nothing if that is no faster than a query for the rows.
         """
@@ -229,8 +228,8 @@ class Dialect(ABC):
         """Whether the ``key`` of ``key_revisions`` stands for ``other``, using the index."""
         return key == self.indexed(other)
 
-    def flatten(self, rows: Sequence[RevisionRow]) -> tuple[object, ...]:
-        """The parameters of one INSERT of ``rows``."""
+    def flatten(self, rows: Sequence[tuple[Any, ...]]) -> tuple[object, ...]:
+        """The parameters of one INSERT of ``rows``, which have their checksums."""
         return tuple(chain.from_iterable(rows))
 
     def bulk_insert(self, connection: Connection, rows: Sequence[RevisionRow]) -> bool:
@@ -267,8 +266,14 @@ class Dialect(ABC):
         """Whether the call that raised this error may succeed later, without a change to the member."""
         return self.is_remote and isinstance(error, OperationalError)
 
+    def is_damage(self, cause: BaseException | None) -> bool:
+        """Whether this error of the driver says that the stored data is damaged."""
+        return getattr(cause, "sqlstate", None) in ("XX001", "XX002")  # data_corrupted, index_corrupted
+
     def failure(self, error: Exception) -> BackendError:
         """Convert an error of the driver."""
+        if self.is_damage(error.orig if isinstance(error, DBAPIError) else error):
+            return DamagedError(self.explain(error))
         return (DatabaseUnavailableError if self.is_outage(error) else BackendError)(self.explain(error))
 
     def explain(self, error: Exception) -> str:

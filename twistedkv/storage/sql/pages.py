@@ -18,7 +18,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import cache, partial
-from operator import lt
+from operator import itemgetter, lt
 from struct import Struct
 from typing import Final
 
@@ -36,7 +36,8 @@ from sqlalchemy import (
     true,
 )
 
-from twistedkv.storage.backend import FROM_KEY
+from twistedkv.storage.backend import FROM_KEY, DamagedError
+from twistedkv.storage.checksums import verified_entries, verify_entries
 from twistedkv.storage.paging import KeyColumns
 from twistedkv.storage.sql.dialect import NO_LIMIT, Query, SeekingDialect, constant
 from twistedkv.storage.sql.schema import DELETED, key_revisions
@@ -48,7 +49,7 @@ GROUP_FROM: Final = 1.5  # entries per key
 SEEK_FROM: Final = 16
 JOINED_KEY_BYTES: Final = 1024  # a part with a longer key is read in rows, because the joined keys could be huge
 
-_NAMES: Final = ("revision", "key", "create_revision", "version", "lease", "value_bytes")  # as in KeyColumns
+_NAMES: Final = ("revision", "key", "create_revision", "version", "lease", "value_bytes", "checksum")  # see KeyColumns
 
 _key, _revision = key_revisions.c.key, key_revisions.c.revision
 _entries = select(*key_revisions.c[_NAMES])
@@ -69,7 +70,7 @@ class KeyPages:
         """See :func:`~twistedkv.storage.paging.columns_at`."""
         if range_end is None:
             rows = self._dialect.rows(connection, self._newest_of_key, {"start": key, "last": last})
-            return KeyColumns.of(row for row in rows if row[-1] != DELETED)
+            return KeyColumns.of(row for row in verified_entries(rows) if row[-1] != DELETED)
         walk = _Walk(self._dialect, self._queries, connection, key, range_end, last, limit or NO_LIMIT)
         found = KeyColumns.of(())
         for part in walk.parts():
@@ -158,9 +159,10 @@ class _Walk:
     def _seek(self) -> KeyColumns:
         """Look up each of the next keys, of which ``start`` is the first."""
         bounds = {"start": self.start, "end": self.end, "last": self.last, "limit": SEEKS}
-        rows = sorted(self.dialect.rows(self.connection, self.queries(self.end == FROM_KEY).seek, bounds))
-        self.start = rows[-1][0] + b"\0"
-        return self._take(KeyColumns.of(row[1:] for row in rows if row[-1] not in (None, DELETED)), False)
+        rows = self.dialect.rows(self.connection, self.queries(self.end == FROM_KEY).seek, bounds)
+        entries = sorted(verified_entries([row[1:] for row in rows if row[1] is not None]), key=itemgetter(1))
+        self.start = max(row[0] for row in rows) + b"\0"
+        return self._take(KeyColumns.of(entry for entry in entries if entry[-1] != DELETED), False)
 
     def _take(self, part: KeyColumns, is_end: bool) -> KeyColumns:
         """Shorten ``part`` to the keys that are still wanted, and count them."""
@@ -176,9 +178,14 @@ class _Walk:
             return KeyColumns.of(())
         layout = Struct(f"{lengths}s")
         if joined_keys is None or len(joined_keys) != layout.size:
-            return KeyColumns.of(self.dialect.rows(self.connection, query.rows, bounds))
-        revisions, *others = (loads(f"[{column}]") for column in numbers)
-        return KeyColumns(revisions, list(layout.unpack(joined_keys)), *others)
+            return KeyColumns.of(verified_entries(self.dialect.rows(self.connection, query.rows, bounds)))
+        try:
+            revisions, *others, checksums = (loads(f"[{column}]") for column in numbers)
+            part = KeyColumns(revisions, list(layout.unpack(joined_keys)), *others)
+            verify_entries(zip(*part, [checksum or None for checksum in checksums], strict=True))
+        except ValueError:
+            raise DamagedError("the database is damaged: key_revisions has a field that is not a number") from None
+        return part
 
     def _is_long(self, key: bytes) -> bool:
         """Whether other keys can have the same head."""
@@ -190,11 +197,11 @@ class _Joined:
 
     def __init__(self, dialect: SeekingDialect, rows: Query) -> None:
         self.rows = rows.limit(_limit)  # a limit also keeps the database from changing the order
-        revision, key, *others = self.rows.subquery().c
+        revision, key, *others, checksum = self.rows.subquery().c
         self.joined = select(
             dialect.joined_bytes(case((func.length(key) <= constant(JOINED_KEY_BYTES), key))),
             dialect.joined(func.length(key), "s"),
-            *(dialect.joined(column, ",") for column in (revision, *others)),
+            *(dialect.joined(column, ",") for column in (revision, *others, func.coalesce(checksum, constant(0)))),
         )
 
 

@@ -30,12 +30,13 @@ from sqlalchemy import (
 
 from twistedkv.slices import in_slices
 from twistedkv.storage.backend import FROM_KEY, MAX_MAIN, RevisionRow, main_of, pack
+from twistedkv.storage.checksums import verified_entries, verified_rows
 from twistedkv.storage.paging import KeyColumns, Page, take_page
 from twistedkv.storage.previous import PreviousRow
 from twistedkv.storage.sql import compaction
 from twistedkv.storage.sql.dialect import NO_LIMIT, Dialect, Query, constant
 from twistedkv.storage.sql.pages import PART_ENTRIES, SAMPLE_ENTRIES, after_prefix
-from twistedkv.storage.sql.schema import DELETED, key_revisions, revision_times, revisions
+from twistedkv.storage.sql.schema import DELETED, VERSION, key_revisions, revision_times, revisions, row_columns
 from twistedkv.storage.sql.times import RevisionTimes
 
 ROWS_PER_SELECT = 500
@@ -106,7 +107,7 @@ class PlainKeyPages:
     def __init__(self, dialect: Dialect) -> None:
         self._dialect = dialect
         self._head_bytes = dialect.head_bytes or NO_LIMIT
-        entries = select(*_entry["revision", "key", "create_revision", "version", "lease", "value_bytes"])
+        entries = select(*_entry["revision", "key", "create_revision", "version", "lease", "value_bytes", "checksum"])
         entries = entries.where(_entry.value_bytes != constant(DELETED))
         of_key = _entry.key == bindparam("start")
         newest = select(func.max(_entry.revision)).where(of_key, _entry.revision <= _last).correlate(None)
@@ -126,7 +127,7 @@ class PlainKeyPages:
     def columns(self, connection: Connection, key: bytes, range_end: bytes | None, last: int, limit: int) -> KeyColumns:
         found = KeyColumns.of(())
         for query, _, bounds in self._parts(connection, key, range_end, last):
-            part = KeyColumns.of(self._live(connection, query, bounds, key, range_end))
+            part = KeyColumns.of(verified_entries(self._live(connection, query, bounds, key, range_end)))
             for column, more in zip(found, part, strict=True):
                 column.extend(more[: (limit or NO_LIMIT) - len(column)])  # type: ignore[attr-defined]
             if limit and len(found.keys) == limit:
@@ -181,14 +182,16 @@ class PlainKeyPages:
 class PlainRowPages:
     """Reads rows a few at a time, and large ones singly, so that little is read beyond the end of a page."""
 
-    def __init__(self, dialect: Dialect) -> None:
+    def __init__(self, dialect: Dialect, version: int = VERSION) -> None:
         self._dialect = dialect
         self._keys = cache(lambda: PlainKeyPages(dialect))
         is_small = _size <= constant(SMALL_BYTES)
-        small = select(*(case((is_small, each)) if each.name in ("key", "value") else each for each in _row))
+        small = select(
+            *(case((is_small, each)) if each.name in ("key", "value") else each for each in row_columns(version))
+        )
         self._scan = _in_order(small)
         self._rows = small.where(_row.revision.in_(_wanted)).order_by(_row.revision)
-        self._large = select(revisions).where(_row.revision == _first)
+        self._large = select(*row_columns(version)).where(_row.revision == _first)
         self._heads = _in_order(select(_row.revision, dialect.indexed(_row.key), _row.tombstone))
 
     def scan(self, connection: Connection, first: int, last: int, limit: int, limit_bytes: int) -> Page:
@@ -230,7 +233,7 @@ class PlainRowPages:
     def _whole(self, connection: Connection, row: tuple[Any, ...]) -> RevisionRow:
         if row[1] is None:
             (row,) = self._dialect.rows(connection, self._large, {"first": row[0]})
-        return RevisionRow._make(row)
+        return next(verified_rows([row]))
 
 
 def _kept(connection: Connection, heads: Sequence[tuple[Any, ...]], last: int) -> set[int]:

@@ -9,7 +9,8 @@ from typing import NamedTuple
 from sqlalchemy import Connection, column, exists, func, inspect, not_, or_, select, table
 
 from twistedkv.storage.backend import BackendError, Bucket, RevisionRow, RevisionTime
-from twistedkv.storage.paging import Page
+from twistedkv.storage.paging import PAGE_BYTES, Page
+from twistedkv.storage.sql.checks.records import SUMS, read_records
 from twistedkv.storage.sql.commits import MARK
 from twistedkv.storage.sql.dialect import NO_LIMIT, Dialect, SeekingDialect
 from twistedkv.storage.sql.longkeys import restore
@@ -31,6 +32,7 @@ from twistedkv.storage.sql.times import RevisionTimes
 from twistedkv.storage.wal.format import Recovered
 
 WAL_TABLE = raft_log.name  # exists if the member keeps its WAL in the database
+_ROWS_AT_A_TIME = 1_000
 
 
 class IndexGaps(NamedTuple):
@@ -61,7 +63,7 @@ class SQLReader:
         dialect.begin_reading(connection, sorted(self._tables))
         self.version = connection.execute(select(schema_version.c.version)).scalar_one()
         check_version(dialect.display_url, self.version)
-        self._rows = RowPages(dialect) if isinstance(dialect, SeekingDialect) else PlainRowPages(dialect)
+        self._rows = self._pages(5)  # without checksums; see verify()
         self._times = RevisionTimes()
 
     def missing_tables(self) -> list[str]:
@@ -97,6 +99,7 @@ class SQLReader:
         found = dict(starmap(restore, rows))
         if bucket is Bucket.META:
             found.pop(MARK, None)
+            found.pop(SUMS, None)
         return found
 
     def scan(self, first: int, last: int, limit: int) -> list[RevisionRow]:
@@ -113,6 +116,24 @@ class SQLReader:
             return []
         return self._times.scan(self._connection, first, last, limit)
 
+    def verify(self) -> None:
+        """Compare all records and rows with their checksums, which the other methods ignore.
+
+        Raises:
+            DamagedError: one does not match.
+        """
+        if self.version < 6:
+            return
+        for bucket in Bucket:
+            read_records(self._dialect, self._connection, bucket)
+        pages, first = self._pages(self.version), 0
+        while rows := pages.scan(self._connection, first, NO_LIMIT, _ROWS_AT_A_TIME, PAGE_BYTES).rows:
+            first = rows[-1].revision + 1
+
+    def _pages(self, version: int) -> RowPages | PlainRowPages:
+        dialect = self._dialect
+        return RowPages(dialect, version) if isinstance(dialect, SeekingDialect) else PlainRowPages(dialect, version)
+
     def index_gaps(self) -> IndexGaps:
         """Compare ``key_revisions`` with the rows. Rows after its last entry do not count, because it may lag."""
         revision, indexed = revisions.c.revision, key_revisions.c.revision
@@ -128,7 +149,8 @@ class SQLReader:
         if self.version < 4:
             return 0
         entry = key_revisions.c
-        differs = or_(*map(ne, entry[2:], entries_of_rows.selected_columns[2:]))
+        end = None if self.version >= 6 else -1  # without the checksum
+        differs = or_(*map(ne, entry[2:end], entries_of_rows.selected_columns[2:end]))
         is_same = self._dialect.indexed(revisions.c.key) == entry.key
         row = exists().where(revisions.c.revision == entry.revision, is_same, differs)
         return self._connection.execute(select(func.count()).select_from(key_revisions).where(row)).scalar_one()

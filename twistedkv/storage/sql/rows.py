@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from itertools import repeat
 
 from sqlalchemy import BigInteger, Connection, LargeBinary, Text, and_, bindparam, exists, not_, or_, select
 
-from twistedkv.storage.backend import RevisionRow
+from twistedkv.storage.backend import DamagedError, RevisionRow
+from twistedkv.storage.checksums import verified_rows
 from twistedkv.storage.paging import Page, take_page
 from twistedkv.storage.sql.dialect import NO_LIMIT, Query, SeekingDialect, constant
-from twistedkv.storage.sql.schema import key_revisions, revisions
+from twistedkv.storage.sql.schema import VERSION, key_revisions, revisions, row_columns
 
 REVISIONS_PER_SELECT = 1_000
 
@@ -18,13 +18,13 @@ REVISIONS_PER_SELECT = 1_000
 class RowPages:
     """The queries, built once, for the functions of :mod:`twistedkv.storage.paging`. They work with every schema."""
 
-    def __init__(self, dialect: SeekingDialect) -> None:
+    def __init__(self, dialect: SeekingDialect, version: int = VERSION) -> None:
         self._dialect = dialect
         revision = revisions.c.revision
         first, last, compacted, limit = (
             bindparam(name, type_=BigInteger) for name in ("first", "last", "compacted", "limit")
         )
-        ascending = select(revisions).order_by(revision).limit(limit)
+        ascending = select(*row_columns(version)).order_by(revision).limit(limit)
         between = ascending.where(revision >= first, revision <= last)
         newer = key_revisions.c.revision
         is_replaced = exists().where(
@@ -36,7 +36,7 @@ class RowPages:
         self._rows = dialect.within_bytes(ascending.where(dialect.among(revision, bindparam("wanted", type_=Text))))
         of_key = select(newer).where(dialect.equal(key_revisions.c.key, bindparam("key", type_=LargeBinary)))
         newest = of_key.where(newer <= last).order_by(newer.desc()).limit(constant(1)).offset(constant(0))
-        self._key_at = select(revisions).where(revision == newest.scalar_subquery(), not_(revisions.c.tombstone))
+        self._key_at = select(revisions).where(revision == newest.scalar_subquery())
 
     def scan(self, connection: Connection, first: int, last: int, limit: int, limit_bytes: int) -> Page:
         """See :func:`~twistedkv.storage.paging.scan_page`."""
@@ -63,8 +63,11 @@ class RowPages:
 
     def key_at(self, connection: Connection, key: bytes, last: int) -> list[RevisionRow]:
         """See :meth:`~twistedkv.storage.backend.Backend.range_at` for a single key."""
-        return list(map(RevisionRow._make, self._dialect.rows(connection, self._key_at, {"key": key, "last": last})))
+        rows = list(verified_rows(self._dialect.rows(connection, self._key_at, {"key": key, "last": last})))
+        if rows and rows[0].key != key:
+            raise DamagedError("the database is damaged: an entry of key_revisions has the revision of another key")
+        return [row for row in rows if not row.tombstone]
 
     def _page(self, connection: Connection, query: Query, limit: int, limit_bytes: int, **bounds: object) -> Page:
         with self._dialect.streamed(connection, query, {**bounds, "limit": limit, "limit_bytes": limit_bytes}) as rows:
-            return take_page(map(tuple.__new__, repeat(RevisionRow), rows), limit, limit_bytes)  # _make() is slower
+            return take_page(verified_rows(rows), limit, limit_bytes)

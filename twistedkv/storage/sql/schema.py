@@ -10,12 +10,13 @@ listed and counted without reading ``revisions``.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from sqlalchemy import (
     BigInteger,
     Boolean,
     Column,
+    ColumnElement,
     Connection,
     DateTime,
     Index,
@@ -30,9 +31,11 @@ from sqlalchemy import (
     Text,
     bindparam,
     case,
+    cast,
     func,
     insert,
     inspect,
+    null,
     select,
     text,
     update,
@@ -42,18 +45,18 @@ from sqlalchemy.schema import CreateColumn
 from sqlalchemy.sql.functions import FunctionElement
 from twisted.logger import Logger
 
-from twistedkv.storage.backend import BackendError, Bucket
+from twistedkv.storage.backend import BackendError, Bucket, DamagedError, RevisionRow
+from twistedkv.storage.checksums import DELETED as DELETED  # key_revisions.value_bytes of a tombstone
 from twistedkv.storage.columns import FIELDS
 
 if TYPE_CHECKING:
     from twistedkv.storage.sql.dialect import Dialect
 
-VERSION = 5
+VERSION = 6
 Migration = Callable[[Connection], None]
 
 # On database servers an index entry can have a few KiB, but a key 1 MiB: only the beginning of each key is indexed.
 HEAD_BYTES = 1024
-DELETED = -1  # key_revisions.value_bytes of a tombstone
 MIGRATED_ROWS = 1_000_000  # per statement and line in the log; takes a few seconds
 MIGRATED_RECORDS = 500  # per query
 
@@ -72,6 +75,7 @@ revisions = Table(
     Column("lease", BigInteger, nullable=False),
     Column("value", LargeBinary, nullable=False),
     Column("tombstone", Boolean, nullable=False),
+    Column("checksum", BigInteger),  # since version 6, as in the other tables; see twistedkv.storage.checksums
 )
 
 key_revisions = Table(
@@ -84,12 +88,13 @@ key_revisions = Table(
     Column("version", BigInteger, nullable=False, server_default=text("0")),
     Column("lease", BigInteger, nullable=False, server_default=text("0")),
     Column("value_bytes", Integer, nullable=False, server_default=text("0")),
+    Column("checksum", BigInteger),  # that of the row
     PrimaryKeyConstraint("key", "revision"),
 )
 
 # Of the tables that have more columns now.
-_FIRST_COLUMNS = {key_revisions.name: ("key", "revision")} | {
-    f"bucket_{each.value}": ("key", "value") for each in FIELDS
+_FIRST_COLUMNS = {key_revisions.name: ("key", "revision"), revisions.name: RevisionRow._fields} | {
+    f"bucket_{each.value}": ("key", "value") for each in Bucket
 }
 
 # The entry of key_revisions for each row. The column tombstone is stored after the value, so reading it may
@@ -98,7 +103,13 @@ _length = func.length(revisions.c.value)
 entries_of_rows = select(
     *revisions.c["key", "revision", "create_revision", "version", "lease"],
     case((_length > 0, _length), (revisions.c.tombstone, DELETED), else_=0),
+    revisions.c.checksum,
 )
+
+
+def row_columns(version: int) -> list[ColumnElement[Any]]:
+    """What to select from ``revisions`` in a database with this schema."""
+    return [*revisions.c[:-1], revisions.c.checksum if version >= 6 else cast(null(), BigInteger).label("checksum")]
 
 
 def index_rows(dialect: Dialect) -> Insert:
@@ -124,6 +135,8 @@ _TYPES: Mapping[type, type] = {int: BigInteger, bool: Boolean, bytes: LargeBinar
 for _bucket, _fields in FIELDS.items():  # since version 5; only the views read them
     for _name, _type in _fields.types.items():
         buckets[_bucket].append_column(Column(_name, _TYPES[_type]))
+for _table in buckets.values():
+    _table.append_column(Column("checksum", BigInteger))
 
 revision_times = Table(  # when each revision was reached: a row for each second that had changes
     "revision_times",
@@ -233,6 +246,7 @@ def _widen_index(connection: Connection) -> None:
     dialect, revision = dialect_of(connection), revisions.c.revision
     dialect.empty(connection, [key_revisions])
     _add_columns(connection, key_revisions)
+    _add_columns(connection, revisions)  # entries are copied from the columns of the latest version
     total = connection.execute(select(func.count()).select_from(revisions)).scalar_one()
     after = 0
     for done in range(0, total, MIGRATED_ROWS):
@@ -261,6 +275,12 @@ def _add_fields(connection: Connection) -> None:
             records = connection.execute(page.where(table.c.key > records[-1].key)).all()
 
 
+def _add_checksums(connection: Connection) -> None:
+    """Version 6 added checksums. The columns stay empty, which takes no time, until the member's scan fills them."""
+    for table in (revisions, key_revisions, *buckets.values()):
+        _add_columns(connection, table)
+
+
 def _add_columns(connection: Connection, table: Table) -> None:
     """Add the columns that ``table`` does not have yet."""
     existing = {column["name"] for column in inspect(connection).get_columns(table.name)}
@@ -271,7 +291,13 @@ def _add_columns(connection: Connection, table: Table) -> None:
 
 
 # By version: the step that migrates the previous version to it.
-MIGRATIONS: Mapping[int, Migration] = {2: _add_directory, 3: _rename_buckets, 4: _widen_index, 5: _add_fields}
+MIGRATIONS: Mapping[int, Migration] = {
+    2: _add_directory,
+    3: _rename_buckets,
+    4: _widen_index,
+    5: _add_fields,
+    6: _add_checksums,
+}
 
 
 def check_version(database: str, found: int, version: int = VERSION) -> None:
@@ -369,7 +395,9 @@ def has_columns(connection: Connection, name: str, columns: Iterable[str]) -> bo
 
 
 def _name_in_use(connection: Connection, name: str) -> BackendError:
-    return BackendError(
+    # In a member's own file, a damaged name of one of these tables or their columns looks the same.
+    may_be_damage = name in (revisions.name, schema_version.name) and not dialect_of(connection).is_remote
+    return (DamagedError if may_be_damage else BackendError)(
         f"{_display_url(connection)}: another program has a table or view with the name {name}; give the member a "
         "database of its own, or, if this is a copy of a member's database, restore it again with all tables"
     )

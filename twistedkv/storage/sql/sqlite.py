@@ -8,7 +8,7 @@ import mmap
 import os
 import shutil
 import sqlite3
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
 from itertools import chain
 from pathlib import Path
@@ -38,11 +38,10 @@ from sqlalchemy.exc import DatabaseError, OperationalError, SQLAlchemyError
 from sqlalchemy.types import TypeEngine
 from twisted.logger import Logger
 
-from twistedkv.privatefiles import keep_private, opener
-from twistedkv.storage.backend import BackendError, DatabaseInUseError, RevisionRow, Size, SyncFailedError
-from twistedkv.storage.paging import Visit
+from twistedkv.privatefiles import keep_private, opener, sync_directory
+from twistedkv.storage.backend import BackendError, DamagedError, DatabaseInUseError, Size, SyncFailedError
 from twistedkv.storage.sql.dialect import IN_USE, Query, SeekingDialect, constant
-from twistedkv.storage.sql.schema import DELETED, key_revisions
+from twistedkv.storage.sql.schema import DELETED, key_revisions, revisions
 from twistedkv.storage.sql.views.sqlite import SQLiteExpressions
 from twistedkv.storage.wal.disk import CHECK_THE_DISK, drop_cache
 
@@ -69,10 +68,12 @@ ADVICE = {  # by the error code without its upper bits, which only add details
     sqlite3.SQLITE_NOTADB: NOT_A_DATABASE,
     sqlite3.SQLITE_READONLY: NOT_WRITABLE,
 }
+# Errors without a code of their own that a flipped bit causes: in the type of a field, in the schema, or in the header.
+DAMAGE = ("Could not decode to UTF-8", "no such column", "no such table", "has no column", "unsupported file format")
 ERRNO_ADVICE = {errno.ENOENT: "create the directory first", errno.ENOSPC: ADVICE[sqlite3.SQLITE_FULL]}
 
 _VISIT = (
-    f"SELECT 1 FROM revisions WHERE revision BETWEEN ? AND ? AND visit({', '.join(RevisionRow._fields)}) "
+    f"SELECT 1 FROM revisions WHERE revision BETWEEN ? AND ? AND visit({', '.join(revisions.c.keys())}) "
     "ORDER BY revision LIMIT 1"
 )
 _USE_JSON = "SELECT 1 FROM json_each('[]')"
@@ -195,11 +196,11 @@ class SQLite(SeekingDialect):
             super().rename_table(connection, name, new_name)
             connection.exec_driver_sql("PRAGMA legacy_alter_table = OFF")
 
-    def visit_rows(self, connection: Connection, first: int, last: int, visit: Visit) -> bool:
+    def visit_rows(self, connection: Connection, first: int, last: int, visit: Callable[..., bool]) -> bool:
         # For a function, sqlite3 takes the interpreter lock once; for a row of a result, once for each column.
         driver: Any = connection.connection.driver_connection
         try:
-            driver.create_function("visit", len(RevisionRow._fields), visit)
+            driver.create_function("visit", len(revisions.c), visit)
         except sqlite3.OperationalError:  # SQLite does not replace a function while any statement is active
             return False
         connection.exec_driver_sql(_VISIT, (first, last)).all()
@@ -225,11 +226,11 @@ class SQLite(SeekingDialect):
     def numbers(self, joined: ColumnElement[str]) -> Select[int]:
         return select(literal_column("value", Integer)).select_from(func.json_each("[" + joined + "]"))
 
-    def flatten(self, rows: Sequence[RevisionRow]) -> tuple[object, ...]:
+    def flatten(self, rows: Sequence[tuple[Any, ...]]) -> tuple[object, ...]:
         # sqlite3 searches for an adapter for each bytes and bool, which takes longer than converting them.
         fields: list[Any] = list(chain.from_iterable(rows))
-        fields[1::7], fields[5::7] = map(bytearray, fields[1::7]), map(bytearray, fields[5::7])  # key, value
-        fields[6::7] = bytes(fields[6::7])  # tombstone
+        fields[1::8], fields[5::8] = map(bytearray, fields[1::8]), map(bytearray, fields[5::8])  # key, value
+        fields[6::8] = bytes(fields[6::8])  # tombstone
         return tuple(fields)
 
     def sync(self, connection: Connection) -> None:
@@ -309,6 +310,27 @@ class SQLite(SeekingDialect):
 
     def failure(self, error: Exception) -> BackendError:
         return self._stop_reason() if self._sync_failed else super().failure(error)
+
+    def is_damage(self, cause: BaseException | None) -> bool:
+        code = getattr(cause, "sqlite_errorcode", 0)
+        return (
+            code & 0xFF in (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB)
+            or isinstance(cause, UnicodeDecodeError)
+            or code == sqlite3.SQLITE_CONSTRAINT_PRIMARYKEY  # only this member writes, and it writes each row once
+            or (any(text in str(cause) for text in DAMAGE) and not str(cause).startswith("error in"))  # a user's view
+        )
+
+    def set_aside(self, suffix: str) -> str:
+        """See :class:`~twistedkv.storage.capabilities.Capabilities`."""
+        kept, lock = f"{self._path}.{suffix}", self._lock()
+        try:
+            for ending in ("-wal", "-shm", "-journal", ""):
+                with suppress(FileNotFoundError):
+                    os.rename(self._path + ending, kept + ending)
+            sync_directory(Path(kept).parent)
+        finally:
+            os.close(lock)
+        return kept
 
     def _stop_reason(self) -> SyncFailedError:
         return SyncFailedError(f"{self.display_url}: the disk has failed a sync; {CHECK_THE_DISK}")
@@ -411,7 +433,7 @@ class SQLite(SeekingDialect):
         except OSError as error:
             raise BackendError(f"{self.display_url}: {error.strerror}; {NOT_WRITABLE}") from error
         if begin.strip(b"\0") and begin != MAGIC:  # a crash may have left zeros, which SQLite repairs
-            raise BackendError(f"{self.display_url}: this file is not a database; {NOT_A_DATABASE}")
+            raise DamagedError(f"{self.display_url}: this file is not a database; {NOT_A_DATABASE}")
 
     def _wal_bytes(self) -> int:
         try:

@@ -66,6 +66,13 @@ class SQLDamage:
         self.assertGreater(content.size_bytes, 10_000)
         self.assertEqual(self.progress, [(8, 8)])
 
+    def test_value(self) -> None:
+        """A changed value is found by its checksum."""
+        self.run_sql(f"UPDATE revisions SET value = {self.literal('valuE')} WHERE revision = {pack(4)}")
+        self.assert_found(
+            Repair.REPLACE, "the database is damaged: revision 4 in revisions does not match its checksum"
+        )
+
     def test_version(self) -> None:
         """The versions of a key count its changes."""
         self.run_sql(f"UPDATE revisions SET version = 7 WHERE revision = {pack(4)}")
@@ -194,7 +201,7 @@ class SQLDamage:
 
     def test_members(self) -> None:
         """A cluster has members, and none of them was removed."""
-        self.run_sql("INSERT INTO bucket_members_removed SELECT key, value FROM bucket_members")
+        self.run_sql("INSERT INTO bucket_members_removed (key, value) SELECT key, value FROM bucket_members")
         self.assert_found(
             Repair.REPLACE,
             "members: member a is also in members_removed",

@@ -22,7 +22,14 @@ class BackgroundTasksTests(PlayedCase):
         tasks = self.start(
             auto_compaction_retention="1h", corrupt_check_time="1h", feature_gates="CompactHashCheck=true"
         )
-        names = ["cluster-version", "corruption-check", "compaction-hash-check", "v2-expiry", "auto-compaction"]
+        names = [
+            "cluster-version",
+            "corruption-check",
+            "compaction-hash-check",
+            "v2-expiry",
+            "scrub",
+            "auto-compaction",
+        ]
         self.assertEqual([tasks.getServiceNamed(name) for name in names], list(tasks))
         self.assertTrue(all(each.running for each in tasks))
         self.successResultOf(tasks.stopService())

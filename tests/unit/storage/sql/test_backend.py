@@ -150,7 +150,7 @@ class MigrationTests(MigrationCases, OnSQLite, SynchronousTestCase):
         self.create_version_3()
         self.execute(
             "WITH RECURSIVE new(revision) AS (SELECT 1 << 30 UNION ALL SELECT revision + 1 FROM new LIMIT 1000)"
-            " INSERT INTO revisions SELECT revision, x'6b', 1, 1, 0, x'', 0 FROM new"
+            " INSERT INTO revisions SELECT revision, x'6b', 1, 1, 0, x'', 0, NULL FROM new"
         )
         self.assertIn("disk is full", str(self.assertRaises(BackendError, sql.SQLBackend(Full(self.url)).open)))
         self.assertEqual(self.select("SELECT version, count(*) FROM schema_version, key_revisions"), [(3, 5)])

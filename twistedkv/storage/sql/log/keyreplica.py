@@ -19,13 +19,15 @@ from sqlalchemy.exc import SQLAlchemyError
 from twisted.logger import Logger
 
 from twistedkv.storage.backend import BackendError, Bucket, main_of
+from twistedkv.storage.checksums import verified_rows
 from twistedkv.storage.mvcc.chunks import REVISION
 from twistedkv.storage.mvcc.index import KeyIndex
 from twistedkv.storage.mvcc.loading import replay
 from twistedkv.storage.mvcc.store import META_COMPACTED, META_COMPACTION_DONE, META_REVISION, Store
+from twistedkv.storage.sql.checks.records import read_records
 from twistedkv.storage.sql.dialect import disconnect
 from twistedkv.storage.sql.log.dialect import LogDialect, MemberLock
-from twistedkv.storage.sql.schema import VERSION, buckets, revisions, schema_version
+from twistedkv.storage.sql.schema import VERSION, revisions, schema_version
 
 ROWS_PER_STEP: Final = 1_000
 KEYS_PER_STEP: Final = 10_000
@@ -141,7 +143,7 @@ class KeyReplica:
         # Up to this revision, no compaction can delete a row that was not read.
         complete = max(main_of(self._last), self._content.revision) if self._content else before.swept
         while rows := self._database.rows(connection, _ROWS.limit(ROWS_PER_STEP), {"after": self._last}):
-            replay(self._index, rows)
+            replay(self._index, list(verified_rows(rows)))
             self._last = rows[-1][0]
             yield False
         after = self._describe(connection)
@@ -157,7 +159,7 @@ class KeyReplica:
         version, file = connection.execute(select(schema_version.c.version, self._database.file_of(revisions))).one()
         if version != VERSION:
             raise ReplicaError(f"{self._database.display_url}: another release uses the database")
-        records = dict(self._database.rows(connection, select(buckets[Bucket.META]), {}))
+        records = read_records(self._database, connection, Bucket.META)
         revision = int(records.get(META_REVISION, b"1"))
         compacted, swept = (int(records.get(name, b"-1")) for name in (META_COMPACTED, META_COMPACTION_DONE))
         return _Content(version, file, records.get(self._installed), revision, compacted, swept)

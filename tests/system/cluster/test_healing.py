@@ -1,0 +1,87 @@
+"""A member whose database is damaged heals itself, or says which backup to restore."""
+
+from __future__ import annotations
+
+from contextlib import closing
+
+from tests.support.clustercase import ClusterCase
+from tests.support.flips import flip_text
+from tests.support.servers.cluster import until
+from tests.support.servers.lifecycle import LifecycleCase
+from tests.support.servers.processes import ServerProcess
+from tests.support.storage.databases import sqlite_at
+from twistedkv.pb.rpc_pb2 import PutRequest
+from twistedkv.storage.contract import EVERYTHING
+
+SHORT_LOG = ("--snapshot-count=5",)
+
+
+def damage(member: ServerProcess, text: bytes) -> None:
+    flip_text(member.directory / "data" / "twistedkv.db", text)
+
+
+class SingleMemberTests(LifecycleCase):
+    def test_own_log(self) -> None:
+        """Damage to a value, to a key in the index or to the file's header is healed, and each file is kept."""
+        self.filled(server := self.server(), 20)
+        for count, text in enumerate((b"value/7", b"key/7", b"SQLite format"), 1):
+            damage(server, text)
+            server.start()
+            pairs = {each.key: each.value for each in self.state(self.client(server)).kvs}
+            self.assertEqual(pairs, {b"key/%d" % number: b"value/%d" % number for number in range(20)})
+            server.stop()
+            self.assertEqual(len(list(server.directory.glob("data/twistedkv.db.damaged-*Z"))), count)
+
+    def test_nobody_reads_it(self) -> None:
+        """The scan finds damage in an old revision, and the member heals in the same process."""
+        server = self.server()
+        server.start()
+        for value in (b"former", b"present"):
+            self.put(self.client(server), b"key", value)
+        server.stop()
+        self.index_all(server)
+        damage(server, b"former")
+        server.start()
+        until("it has healed", lambda: "healed" in server.log_since())
+        server.wait_until_ready()
+        self.assertEqual(self.state(self.client(server)).kvs[0].value, b"present")
+
+    def index_all(self, server: ServerProcess) -> None:
+        """Complete the index by key, so that the next start reads no old revision."""
+        backend = sqlite_at(server.directory / "data" / "twistedkv.db")
+        with closing(backend):
+            backend.open()
+            backend.count_at(b"key", None, EVERYTHING)
+
+    def test_backup_is_named(self) -> None:
+        """If the log is too short, the member leaves the database in its place, and names the backups."""
+        self.filled(server := self.server(*SHORT_LOG, f"--backup-dir={self.directory / 'backups'}"), 20)
+        damage(server, b"value/7")
+        self.assertIn(f"tkv snapshot restore {self.directory / 'backups'}", server.run_to_end().stderr)
+        self.assertEqual(list(server.directory.glob("data/twistedkv.db.[dh]*")), [])
+
+
+class ClusterTests(ClusterCase):
+    def heal(self, size: int, *options: str) -> str:
+        """Damage a follower whose log is too short, and wait until it equals the others. Returns its log."""
+        cluster = self.quick_cluster(size, *SHORT_LOG, *options)
+        cluster.start()
+        client = self.client(leader := cluster.leader())
+        for number in range(20):
+            client.call(PutRequest(key=b"key/%d" % number, value=b"value/%d" % number))
+        cluster.wait_until_equal()
+        member = next(each for each in cluster.members if each is not leader)
+        member.stop()
+        damage(member, b"value/7")
+        member.start()
+        member.restart()  # its log and its new database fit together
+        cluster.wait_until_equal()
+        return member.log_since()
+
+    def test_snapshot(self) -> None:
+        """The member gets a snapshot, although it has acknowledged all entries to the leader."""
+        self.assertIn("received a snapshot", self.heal(3, "--snapshot-catchup-entries=2"))
+
+    def test_entries(self) -> None:
+        """A leader that has all entries sends those. It needs the vote of the damaged member to lead."""
+        self.assertIn("received the beginning of the log", self.heal(2))

@@ -1,0 +1,43 @@
+"""Reads the whole database slowly, again and again, to find damage before a client needs the data."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from twisted.internet.interfaces import IReactorTime
+from twisted.logger import Logger
+
+from twistedkv.server.persistence.database import MemberDatabase
+from twistedkv.server.tasks.periodic import PeriodicTask
+from twistedkv.storage.backend import BackendError
+from twistedkv.storage.capabilities import Capabilities
+
+STEP_S: Final = 1.0  # a step reads 1,000 rows at most, so a million take 17 minutes
+PAUSE_S: Final = 3600.0  # between two passes
+
+_log = Logger()
+
+
+class Scrub(PeriodicTask):
+    """Takes one step of the scan in each interval. The database stops the member if a step finds damage."""
+
+    def __init__(self, database: MemberDatabase, clock: IReactorTime) -> None:
+        super().__init__(clock, STEP_S)
+        self._database = database
+        self._clock = clock
+        self._steps: Iterator[None] | None = None
+        self._next_pass_s = 0.0
+
+    async def check(self) -> None:
+        """Take the next step, unless it is too early for the next pass."""
+        if self._clock.seconds() < self._next_pass_s:
+            return
+        steps = self._steps = self._steps or Capabilities.of(self._database.backend).scrub()
+        try:
+            if not await self._database.run(lambda _: next(steps, True)):
+                return
+            self._next_pass_s = self._clock.seconds() + PAUSE_S
+        except BackendError as error:  # others report an outage
+            _log.debug("the scan of the database will begin again: {error}", error=error)
+        self._steps = None

@@ -1,0 +1,89 @@
+"""The checksums of rows and records in SQL databases. They are part of the stored format.
+
+A row's checksum has two halves. The upper one covers everything but the bytes of the value, so that the copy in the
+row's entry in ``key_revisions`` can be verified without the value. The lower one covers the value. Each includes the
+place of the data, so a row that has moved to another key or revision does not match.
+
+What an earlier release has written has the checksum None, and is taken as it is.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Any, Final
+
+from google_crc32c import extend, value
+
+from twistedkv.storage.backend import DamagedError, RevisionRow, main_of
+
+DELETED: Final = -1  # in place of the length of the value, in a tombstone
+
+_HALF: Final = 0x7FFF_FFFF  # of the upper half, because databases have signed numbers
+_numbers: Final = struct.Struct("<5q").pack  # revision, create revision, version, lease, length of the value
+
+
+def with_checksums(rows: Iterable[Sequence[Any]]) -> list[tuple[Any, ...]]:
+    """The fields of each row, followed by its checksum."""
+    return [
+        (
+            revision,
+            key,
+            created,
+            version,
+            lease,
+            data,
+            deleted,
+            (value(_numbers(revision, created, version, lease, DELETED if deleted else len(data)) + key) & _HALF) << 32
+            | value(data),
+        )
+        for revision, key, created, version, lease, data, deleted in rows
+    ]
+
+
+def verify_row(
+    revision: int, key: bytes, created: int, version: int, lease: int, data: bytes, deleted: bool, checksum: int | None
+) -> None:
+    """Raise :class:`DamagedError` unless a stored row matches its checksum."""
+    try:
+        head = value(_numbers(revision, created, version, lease, DELETED if deleted else len(data)) + key)
+        if checksum == (head & _HALF) << 32 | value(data) or checksum is None:
+            return
+    except (TypeError, struct.error):  # in SQLite, one bit changes the type of a field
+        pass
+    raise _mismatch("revisions", revision)
+
+
+def verified_rows(stored: Iterable[Sequence[Any]]) -> Iterator[RevisionRow]:
+    """The stored rows without their checksums; see :func:`verify_row`."""
+    for row in stored:
+        verify_row(*row)
+        yield tuple.__new__(RevisionRow, row[:-1])  # _make() is slower
+
+
+def verify_entries(entries: Iterable[Sequence[Any]]) -> None:
+    """Raise :class:`DamagedError` unless all entries of ``key_revisions``, with whole keys, match their checksums."""
+    revision = None
+    try:
+        for revision, key, created, version, lease, length, checksum in entries:
+            head = value(_numbers(revision, created, version, lease, length) + key)
+            if checksum is not None and checksum >> 32 != head & _HALF:
+                raise _mismatch("key_revisions", revision)
+    except (TypeError, struct.error):
+        raise _mismatch("key_revisions", revision) from None
+
+
+def verified_entries(entries: Sequence[Sequence[Any]]) -> list[Sequence[Any]]:
+    """The entries without their checksums; see :func:`verify_entries`."""
+    verify_entries(entries)
+    return [entry[:-1] for entry in entries]
+
+
+def record_checksum(table: str, key: bytes, data: bytes) -> int:
+    """The checksum of a record as it is stored. It is never 0, so that each record counts in a sum."""
+    return int(extend(value(b"%b %d %b" % (table.encode(), len(key), key)), data)) + 1
+
+
+def _mismatch(table: str, revision: object) -> DamagedError:
+    where = f"revision {main_of(revision)}" if isinstance(revision, int) else "a row"
+    return DamagedError(f"the database is damaged: {where} in {table} does not match its checksum")

@@ -1,0 +1,79 @@
+"""Finds rows and entries that are lost, and gives those of earlier releases their checksums."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+
+from sqlalchemy import BigInteger, Connection, LargeBinary, bindparam, func, select, update
+
+from twistedkv.slices import in_slices
+from twistedkv.storage.backend import SUB_MASK, DamagedError, RevisionRow, last_of, main_of
+from twistedkv.storage.checksums import with_checksums
+from twistedkv.storage.mvcc.store import META_COMPACTED, META_LIVE
+from twistedkv.storage.sql.dialect import Dialect
+from twistedkv.storage.sql.schema import entries_of_rows, key_revisions, revisions
+
+_REVISIONS_PER_SELECT = 500
+_row, _entry = revisions.c, key_revisions.c
+
+
+class Gaps:
+    """Checks that a member's history has every revision after the last compaction.
+
+    Args:
+        meta: reads ``Bucket.META``; only called if there is a gap.
+    """
+
+    def __init__(self, meta: Callable[[], Mapping[bytes, bytes]]) -> None:
+        self._meta = meta
+
+    def check(self, first: int, found: Sequence[int], end: int) -> None:
+        """Raise :class:`DamagedError` unless ``found`` has all packed revisions from ``first`` to ``end``."""
+        before, missing = max(first - 1, last_of(1)), 0
+        for revision in found:
+            if revision != before + 1 and revision != (before | SUB_MASK) + 1:
+                missing = max(missing, revision - 1, before if revision < before else 0)
+            before = revision
+        if main_of(before) < main_of(end):
+            missing = max(missing, end)
+        if main_of(missing) > 1:
+            meta = self._meta()
+            if META_LIVE in meta and main_of(missing) > int(meta.get(META_COMPACTED, b"0")):
+                raise DamagedError(
+                    f"the database is damaged: rows are missing, the last at revision {main_of(missing)}"
+                )
+
+
+def check_entries(dialect: Dialect, connection: Connection, first: int, last: int) -> None:
+    """Raise :class:`DamagedError` unless each row in this range can be found by its key, and equals its entry."""
+    same = [
+        column == of_row for column, of_row in zip(_entry[1:-1], entries_of_rows.selected_columns[1:-1], strict=True)
+    ]
+    same.append(func.coalesce(_entry.checksum, 0) == func.coalesce(_row.checksum, 0))
+    entry = select(_entry.revision).where(dialect.equal(_entry.key, _row.key), *same).limit(1).scalar_subquery()
+    lacking = select(func.min(_row.revision)).where(_row.revision.between(first, last), entry.is_(None))
+    if (revision := connection.execute(lacking).scalar()) is not None:
+        raise DamagedError(f"the database is damaged: key_revisions lacks revision {main_of(revision)}")
+
+
+def check_exist(connection: Connection, wanted: Sequence[int]) -> None:
+    """Raise :class:`DamagedError` unless these rows exist."""
+    for some in in_slices(wanted, _REVISIONS_PER_SELECT):
+        if connection.execute(select(func.count()).where(_row.revision.in_(some))).scalar_one() != len(some):
+            raise DamagedError("the database is damaged: the row of a key is missing")
+
+
+def unchecked(connection: Connection, rows: Sequence[RevisionRow]) -> list[RevisionRow]:
+    """Those of these consecutive rows that have no checksum."""
+    query = select(_row.revision).where(_row.revision.between(rows[0].revision, rows[-1].revision))
+    found = set(connection.execute(query.where(_row.checksum.is_(None))).scalars())
+    return [row for row in rows if row.revision in found]
+
+
+def add_checksums(dialect: Dialect, connection: Connection, rows: Sequence[RevisionRow]) -> None:
+    """Write the checksums of rows and of their entries, in the caller's transaction."""
+    changes = [{"at": row[0], "name": row[1], "sum": row[-1]} for row in with_checksums(rows)]
+    at, checksum = bindparam("at", type_=BigInteger), bindparam("sum", type_=BigInteger)
+    connection.execute(update(revisions).where(_row.revision == at).values(checksum=checksum), changes)
+    of_key = dialect.equal(_entry.key, bindparam("name", type_=LargeBinary))
+    connection.execute(update(key_revisions).where(of_key, _entry.revision == at).values(checksum=checksum), changes)
