@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from tests.mysql.logcase import Place
 from tests.support.encryption import NEW
-
 from tests.support.servers.encryption import EncryptionCase
 from tests.support.servers.processes import TwistedkvProcess
 

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import sqlite3
+from contextlib import closing
+
 from tests.support.encryption import NEW, OLD, beginning, files_with, keyring
 from tests.support.servers.cluster import start_together, until
 from tests.support.servers.encryption import SECRETS, EncryptionCase
@@ -51,7 +54,7 @@ class EncryptionTests(EncryptionCase):
         self.assert_has(restored, "shipped")
 
     def test_a_snapshot_from_the_leader(self) -> None:
-        """A member that is too far behind installs one by way of encrypted temporary files."""
+        """A member that is too far behind installs one by way of encrypted files, and again after values were moved."""
         options = self.keys(OLD), "--snapshot-count=5", "--snapshot-catchup-entries=2"
         cluster = self.cluster_of(*[TwistedkvProcess] * 3, options=options)
         start_together(cluster.members)
@@ -64,4 +67,10 @@ class EncryptionTests(EncryptionCase):
         late.start()
         self.assert_has(late, *names)
         self.assertTrue(any("a snapshot at index" in each.log_since() for each in cluster.members))
+        late.stop()
+        with closing(sqlite3.connect(late.directory / "data" / "twistedkv.db")) as connection, connection:
+            moved = "(SELECT value FROM revisions ORDER BY revision LIMIT 1)"
+            connection.execute(f"UPDATE revisions SET value = {moved}, checksum = NULL")
+        late.start()
+        self.assert_has(late, *names)
         self.assertEqual(files_with(self.directory, *SECRETS), [])

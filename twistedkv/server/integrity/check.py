@@ -15,6 +15,7 @@ from twistedkv.storage.backend import (
     Backend,
     BackendError,
     Bucket,
+    DamagedError,
     RevisionTime,
     TimedBackend,
     last_of,
@@ -60,6 +61,16 @@ def check_database(
     Raises:
         BackendError: it cannot be opened, or has no data.
     """
+    try:
+        return _check_database(name, backend, faults, progress, keyring)
+    except DamagedError as error:
+        faults.add(Repair.REPLACE, str(error))
+        return None
+
+
+def _check_database(
+    name: str, backend: Backend, faults: Faults, progress: OnRevision, keyring: Keyring | None
+) -> Content | None:
     if not isinstance(backend, SQLBackend):
         with closing(backend):
             backend.open()
@@ -73,7 +84,10 @@ def check_database(
         if faults.count:
             return None
         _check_wal(name, reader, faults, keyring)
+        # Damage ends a read, so what is wrong with the data is described first, from the rows as they are.
         content = _check_content(name, _decrypted(reader, keyring), reader.stored_bytes(), faults, progress)
+        if not faults.count:
+            reader.verify()
         _check_index(reader, faults)
         return content
 

@@ -90,6 +90,7 @@ class EncryptedTests(SynchronousTestCase):
             change_key(self.backend)
             self.assertEqual(files_with(self.directory, former), [])
             self.assertEqual(content(self.open(keys[0])), expected)
+        list(self.backend.scrub())  # raises if the index does not fit the rows
         sizes = self.backend.columns_at(b"a", b"z", EVERYTHING, 0).value_bytes
         self.assertEqual(sizes, [len(row.value) for row in ROWS])
 
