@@ -88,7 +88,7 @@ class KeyChanger(PeriodicTask, Collector):
         await self._drop_old_log()
         while not await run(lambda _: backend.erase_some()):
             await deferLater(self._clock, WAIT_S)
-        while not await run(lambda _: self._finish()):  # it passes over the rows that were written meanwhile
+        while not await run(lambda _: self._finish()):  # a server may have lost steps
             pass
         self._unchanged.clear()
         _log.info("all data is encrypted with the key {key}; only older backups need other keys", key=key)

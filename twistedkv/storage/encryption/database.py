@@ -114,6 +114,7 @@ class EncryptedBackend:
         self.inner = inner
         self.keyring = keyring
         self.needed = [PLAIN]
+        self._end = "", 0  # a key, and the row after which all have it; otherwise writes could outrun a change
         self._began_empty = False  # then no row is plain
         location = Capabilities.of(inner).wal_location
         self.wal_location = with_keyring(location, keyring) if location and location.can_encrypt else location
@@ -199,7 +200,9 @@ class EncryptedBackend:
             return True
         if done < 0:
             batch.records = {(each, key): value for each in _SEALED for key, value in self.records(each).items()}
-        rows, has_more = scan_page(self.inner, done + 1, last_of(MAX_MAIN), STEP_ROWS, STEP_BYTES)
+        if self._end[0] != self.keyring.current:
+            self._end = self.keyring.current, self._sql.newest
+        rows, has_more = scan_page(self.inner, done + 1, self._end[1], STEP_ROWS, STEP_BYTES)
         batch.rows = self._open_rows(row for row in rows if not (row.tombstone or self.keyring.is_current(row.value)))
         batch.records[_PROGRESS] = b"%d" % (rows[-1].revision if rows else max(done, 0))
         self._sql.rewrite(self._seal(batch))

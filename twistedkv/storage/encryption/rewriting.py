@@ -25,6 +25,11 @@ class SQLRewriter:
         """None for another kind of backend."""
         return cls(backend) if isinstance(backend, SQLBackend) else None
 
+    @property
+    def newest(self) -> int:
+        """The packed revision of the last row."""
+        return self._backend._newest
+
     def rewrite(self, batch: Batch) -> None:
         """Write records, and rows that exist already, in one transaction. If a server loses it, it is not repeated."""
         backend, entry, dialect = self._backend, key_revisions.c, self._backend.dialect

@@ -94,6 +94,15 @@ class EncryptedTests(SynchronousTestCase):
         sizes = self.backend.columns_at(b"a", b"z", EVERYTHING, 0).value_bytes
         self.assertEqual(sizes, [len(row.value) for row in ROWS])
 
+    def test_writes_do_not_delay_a_change(self) -> None:
+        """It ends although more rows are written than it takes in a step."""
+        self.fill()
+        backend, steps = self.open(OLD), 0
+        while not backend.rewrite_some():
+            backend.write(Batch([put(9 + 3 * steps + each, b"new") for each in range(3)]))
+            steps += 1
+            self.assertLess(steps, len(ROWS))
+
     def test_a_backend_without_sql(self) -> None:
         """It is encrypted, too, although it cannot overwrite a row."""
         inner = BasicBackend()
