@@ -9,6 +9,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.encryption import MARKER, NEW, OLD, files_with, keyring, write_keys
 from twistedkv.raft.messages import Entry, HardState
+from twistedkv.server.backup.archive import Archive
+from twistedkv.server.backup.place import BackupError
 from twistedkv.storage import keyring as module
 from twistedkv.storage.backend import BackendError
 from twistedkv.storage.encryption.scratch import open_content, temporary_file
@@ -72,6 +74,14 @@ class FormatTests(SynchronousTestCase):
         for rest in ([a, b], [a, end], [b, a, end], [other[2], b, end], [a, b, end, a]):
             self.assertRaises(ValueError, list, opened_stream(keyring(OLD), [head, first, *rest], "", {}))
         self.assertRaises(MissingKeyError, list, opened_stream(None, parts, "", {}))
+
+    def test_compressed_objects(self) -> None:
+        """They are compressed before they are encrypted, and a wrong key is an error of the backup."""
+        (path := Path(self.mktemp())).mkdir()
+        Archive(str(path), keyring(OLD)).write("a.gz", [MARKER * 1000])
+        self.assertLess((path / "a.gz").stat().st_size, 1000)
+        self.assertEqual(b"".join(Archive(str(path), keyring(OLD)).read("a.gz")), MARKER * 1000)
+        self.assertRaises(BackupError, list, Archive(str(path), keyring(NEW)).read("a.gz"))
 
     def test_temporary_files(self) -> None:
         """They can be read at any offset, but only by way of this process's key."""
