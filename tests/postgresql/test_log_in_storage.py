@@ -36,6 +36,17 @@ class LogInStorageTests(LogInStorageCase):
         self.assertEqual(self.member_id(member), before)
         self.assertFalse((member.directory / "data" / "wal").exists())
 
+    def test_healing(self) -> None:
+        """A member fills its damaged tables again from the log in the same database, also with a new data directory."""
+        (member,) = self.start(DisklessProcess, options=self.options())
+        self.put(member, b"key", b"1000")
+        member.stop()
+        member.kill9()
+        with connect(self.database.url) as connection:
+            self.assertEqual(connection.execute("UPDATE revisions SET value = '9000'").rowcount, 1)
+        member.start()
+        self.assertEqual(self.get(member, b"key"), [b"1000"])
+
     def test_an_outage(self) -> None:
         """While the database server is down, health checks and the log say so, and later everything continues.
         The database server also decides about fsync."""

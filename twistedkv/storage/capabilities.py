@@ -20,6 +20,7 @@ class Capabilities(NamedTuple):
     takes_lazy_batches: bool = False
     interrupt: Callable[[], None] = lambda: None  # ends a wait for the lock or the server; called on another thread
     use_password_command: Callable[[str], None] | None = None  # takes --storage-password-command, before any connection
+    quick_check: Callable[[], None] = lambda: None  # looks for damage briefly, at a start; may raise DamagedError
     scrub: Callable[[], Iterator[None]] = lambda: iter(())  # reads everything in short steps; may raise DamagedError
     # Renames the closed database durably by adding the argument to its name, and returns the new name. May be repeated.
     set_aside: Callable[[str], str] | None = None

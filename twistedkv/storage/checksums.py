@@ -47,7 +47,7 @@ def verify_row(
     """Raise :class:`DamagedError` unless a stored row matches its checksum."""
     try:
         head = value(_numbers(revision, created, version, lease, DELETED if deleted else len(data)) + key)
-        if checksum == (head & _HALF) << 32 | value(data) or checksum is None:
+        if (checksum == (head & _HALF) << 32 | value(data) and deleted in (0, 1)) or checksum is None:
             return
     except (TypeError, struct.error):  # in SQLite, one bit changes the type of a field
         pass

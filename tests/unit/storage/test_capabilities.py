@@ -12,7 +12,7 @@ from twistedkv.storage.wal.base import DurableWAL
 class CapabilitiesTests(SynchronousTestCase):
     def test_defaults(self) -> None:
         """A plugin that declares nothing is local, cannot store the WAL, and ignores an interrupt."""
-        is_remote, wal_location, _, interrupt, _ = Capabilities.of(MemoryBackend())
+        is_remote, wal_location, _, interrupt, *_ = Capabilities.of(MemoryBackend())
         self.assertEqual((is_remote, wal_location, interrupt()), (False, None, None))
 
     def test_declared(self) -> None:

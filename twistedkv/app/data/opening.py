@@ -129,7 +129,8 @@ class StorageService(Service):
                 # Before the database, because this ends the session of a suspended process, which still locks it.
                 wal, recovered = await self._open_wal(place)
             # Without this member's log, or with another --storage than before, the data may be somebody else's.
-            is_own = place and recorded_storage(config.data_dir) and not former_storage(config.data_dir, config.storage)
+            is_known = (config.log_in_storage and place is location) or recorded_storage(config.data_dir)
+            is_own = place and is_known and not former_storage(config.data_dir, config.storage)
             loaded = await self._load(recovered if is_own else None)
         if self.is_healing and loaded.applied_meta.index < recovered.snapshot.index:
             _log.warn("healing: the log does not reach back far enough; waiting for the data from the leader")

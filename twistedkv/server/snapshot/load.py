@@ -28,6 +28,7 @@ from twistedkv.state.cluster.register import Register
 from twistedkv.state.lease import Lessor, load_leases, min_ttl_s
 from twistedkv.state.v2.records import META_DIRECTORY_INDEX, load_or_create
 from twistedkv.storage.backend import Backend, BackendError, Batch, Bucket, DamagedError, TimedBackend
+from twistedkv.storage.capabilities import Capabilities
 from twistedkv.storage.mvcc.loading import load
 from twistedkv.storage.mvcc.store import META_LIVE, Store
 
@@ -42,6 +43,8 @@ def load_state(backend: Backend, config: Config, keys: Store | None = None) -> L
         BackendError: the database cannot be read, or its v2 store is damaged.
         NewerClusterError: a later release of twistedkv has written it.
     """
+    if keys is None:  # a standby must take over at once
+        Capabilities.of(backend).quick_check()
     store = keys or load(backend, config.value_cache_bytes)
     shortest_s = min_ttl_s(config.election_timeout_ms // config.heartbeat_interval_ms, config.heartbeat_interval_ms)
     lessor = Lessor(shortest_s, load_leases(backend.records(Bucket.LEASES)))

@@ -88,6 +88,7 @@ STATEMENT_BYTES = 4 << 20  # of keys and values, unless there is one row; the dr
 SORTED_RECORDS = 10_000  # at a time, which holds the interpreter lock for about 3 ms
 INDEX_EVERY_ROWS = 50_000  # maximum lag of key_revisions; catching up takes about 150 ms
 SCRUB_ROWS = 1_000  # per step of the scan; takes about 10 ms
+QUICK_CHECK_ROWS = 20_000  # takes about 40 ms
 _FAILURES = (SQLAlchemyError, UnicodeDecodeError)  # sqlite3 cannot decode a message that quotes a damaged schema
 _LAST = last_of(MAX_MAIN)
 
@@ -330,6 +331,14 @@ class SQLBackend:
     def defragment(self) -> bool:
         with self._connected() as connection:
             return self._dialect.defragment(connection)
+
+    def quick_check(self) -> None:
+        """Compare the newest rows with their entries. A read by key cannot verify an entry that it does not find."""
+        revision = revisions.c.revision
+        with self._connected() as connection:
+            newest = select(revision).where(revision <= self._indexed).order_by(revision.desc())
+            first = connection.execute(newest.offset(QUICK_CHECK_ROWS).limit(1)).scalar() or 0
+            check_entries(self._dialect, connection, first, self._indexed)
 
     def scrub(self) -> Iterator[None]:
         """Verify all records, rows and entries, and add the checksums that earlier releases did not write.

@@ -45,11 +45,13 @@ class Gaps:
 
 
 def check_entries(dialect: Dialect, connection: Connection, first: int, last: int) -> None:
-    """Raise :class:`DamagedError` unless each row in this range can be found by its key, and equals its entry."""
+    """Raise :class:`DamagedError` unless each row in this range can be found by its key, and equals its entry.
+
+    Reads no values, and so not the checksums that are stored after them.
+    """
     same = [
         column == of_row for column, of_row in zip(_entry[1:-1], entries_of_rows.selected_columns[1:-1], strict=True)
     ]
-    same.append(func.coalesce(_entry.checksum, 0) == func.coalesce(_row.checksum, 0))
     entry = select(_entry.revision).where(dialect.equal(_entry.key, _row.key), *same).limit(1).scalar_subquery()
     lacking = select(func.min(_row.revision)).where(_row.revision.between(first, last), entry.is_(None))
     if (revision := connection.execute(lacking).scalar()) is not None:
