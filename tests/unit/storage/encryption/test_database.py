@@ -18,6 +18,7 @@ from twistedkv.server.snapshot.load import load_state
 from twistedkv.state.apply import FEATURE_LEVEL
 from twistedkv.state.cluster.levels import OWN_LEVEL
 from twistedkv.storage.backend import Batch, Bucket, DamagedError, pack
+from twistedkv.storage.capabilities import Capabilities
 from twistedkv.storage.columns import NODE
 from twistedkv.storage.contract import EVERYTHING, BackendContract, put
 from twistedkv.storage.copying import hash_database
@@ -111,6 +112,11 @@ class EncryptedTests(SynchronousTestCase):
         change_key(backend)
         self.assertEqual(content(backend), expected)
         self.assertNotIn(MARKER, b"".join(row.value for row in inner.scan(0, EVERYTHING, 100)))
+
+    def test_capabilities(self) -> None:
+        """The wrapper has those of its backend, except two that it cannot pass on."""
+        hidden = [name for name in Capabilities._fields if not hasattr(self.open(OLD), name)]
+        self.assertEqual(hidden, ["takes_lazy_batches", "use_password_command"])
 
     def test_missing_keys(self) -> None:
         """A start and a check name the key that they lack, also the former one during a change."""
