@@ -27,7 +27,9 @@ from twistedkv.state.apply import META_APPLIED_INDEX, META_APPLIED_TERM, Applier
 from twistedkv.state.v2.records import count_changes, record_changes
 from twistedkv.storage.backend import Backend, BackendError, Batch, Bucket, Size, main_of
 from twistedkv.storage.capabilities import Capabilities
+from twistedkv.storage.keyring import Keyring
 from twistedkv.storage.mvcc.fetching import Query, read_pairs
+from twistedkv.storage.mvcc.store import META_LIVE
 
 BACKLOG_ROWS = 50_000  # if more rows than this wait to be written, applying pauses
 BACKLOG_BYTES = 64 << 20
@@ -56,6 +58,7 @@ class MemberDatabase:
 
     def __post_init__(self) -> None:
         self.is_remote = Capabilities.of(self.backend).is_remote
+        self.keyring: Keyring | None = getattr(self.backend, "keyring", None)  # if data is encrypted at rest
         self._store = self.applier.store
         self._v2 = self.applier.v2
         self._reported_rows = self._reported_bytes = 0  # part of the store's batch reported to the write-behind
@@ -214,6 +217,8 @@ class MemberDatabase:
         self._reported_rows = self._reported_bytes = 0
         self._before_write, self._after_write = self._after_write, self._store.revision
         batch = self._store.take_batch()
+        if batch:
+            batch.records[Bucket.META, META_LIVE] = b"%d %d" % (self._store.revision, self._store.index.revision_sum)
         # Some changes may not have been reported yet, because a reply to an entry has caused this write.
         self.times.record(self._store.revision, self.applier.applied_index)
         batch.times = self.times.take()

@@ -41,6 +41,7 @@ from sqlalchemy.exc import DBAPIError, OperationalError, SQLAlchemyError
 from twisted.logger import Logger
 
 from twistedkv.storage.backend import BackendError, DatabaseInUseError, DatabaseUnavailableError, RevisionRow, Size
+from twistedkv.storage.checksums import with_checksums
 from twistedkv.storage.postgresql.copies import allow_copies
 from twistedkv.storage.postgresql.locks import ADVISORY_LOCK, keys_of
 from twistedkv.storage.postgresql.url import ENCODING, LOCATION
@@ -113,7 +114,7 @@ _COPY_HEADER = b"PGCOPY\n\xff\r\n\0" + bytes(8)
 _COPY_TRAILER = b"\xff\xff"
 _BEFORE_KEY = Struct(">hiqi")  # number of columns, revision, length of the key
 _BEFORE_VALUE = Struct(">iqiqiqi")  # create revision, version, lease, length of the value
-_AFTER_VALUE = (b"\0\0\0\1\0", b"\0\0\0\1\1")  # not a tombstone, a tombstone
+_AFTER_VALUE = Struct(">i?iq")  # tombstone, checksum
 # What to do about an error, by a part of its message, because libpq has no codes for failed connections, and one code
 # stands for all missing rights. The first match counts. {name} is the group in the pattern.
 ADVICE_BY_TEXT = (
@@ -202,7 +203,7 @@ class PostgreSQL(SeekingDialect):
         self._ends_if_silent = False  # _END_IF_SILENT was run in it
         self._sessions: WeakSet[DriverConnection] = WeakSet()
         self._sessions_lock = Lock()
-        self._to_defragment: list[Table] = []
+        self._to_defragment: list[str] = []
 
     def engine_with(
         self, on_connect: Callable[[Any], None], url: URL | None = None, connect_args: dict[str, Any] | None = None
@@ -434,10 +435,18 @@ class PostgreSQL(SeekingDialect):
         total = self.stored_bytes(connection)
         return Size(total, total)
 
+    def erase(self, connection: Connection, log_tables: Sequence[str]) -> bool:
+        if not self._to_defragment:
+            self._to_defragment = [*log_tables, *metadata.tables]
+        table = self._to_defragment[-1]
+        is_done = self.defragment(connection)
+        connection.exec_driver_sql(f'ANALYZE "{table}"')  # the statistics have samples of the values
+        return is_done
+
     def defragment(self, connection: Connection) -> bool:
         if not self._to_defragment:
-            self._to_defragment = list(metadata.sorted_tables)
-        table = self._to_defragment[-1].name
+            self._to_defragment = [table.name for table in metadata.sorted_tables]
+        table = self._to_defragment[-1]
         connection.exec_driver_sql(_limit_waiting(WHOLE_TABLE_WAIT_S))
         session: Any = connection.connection.driver_connection
         file = f"SELECT pg_relation_filenode('\"{table}\"')"
@@ -505,12 +514,12 @@ def check_replicated(connection: Connection) -> None:
 def _copied(rows: Iterable[RevisionRow]) -> Iterator[bytes]:
     """The rows in the binary format of COPY, in parts."""
     data = bytearray(_COPY_HEADER)
-    for revision, key, create_revision, version, lease, value, tombstone in rows:
-        data += _BEFORE_KEY.pack(7, 8, revision, len(key))
+    for revision, key, create_revision, version, lease, value, tombstone, checksum in with_checksums(rows):
+        data += _BEFORE_KEY.pack(8, 8, revision, len(key))
         data += key
         data += _BEFORE_VALUE.pack(8, create_revision, 8, version, 8, lease, len(value))
         data += value
-        data += _AFTER_VALUE[tombstone]
+        data += _AFTER_VALUE.pack(1, tombstone, 8, checksum)
         if len(data) >= COPIED_BYTES:
             yield bytes(data)
             data.clear()
