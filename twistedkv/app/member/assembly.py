@@ -20,6 +20,7 @@ from twisted.logger import Logger
 
 from twistedkv.api.audit import Audit
 from twistedkv.api.v2.stats import V2Stats
+from twistedkv.app.data import healing
 from twistedkv.app.data.lastindex import LastIndex
 from twistedkv.app.data.opening import StorageService
 from twistedkv.app.data.urls import record_storage, recorded_since_s
@@ -51,8 +52,10 @@ from twistedkv.server.persistence.worker import StorageWorker
 from twistedkv.server.tasks.background import BackgroundTasks, peer_site
 from twistedkv.server.tasks.backup import AutoBackup
 from twistedkv.server.tasks.collector import MemberMetrics
+from twistedkv.server.tasks.encryption import KeyChanger
 from twistedkv.server.tasks.shipping import Shipper
 from twistedkv.state.cluster.versions import WAL_VERSION
+from twistedkv.storage.encryption.database import EncryptedBackend
 from twistedkv.turns import Slicer
 
 _MAX_UNCOMMITTED_BYTES: Final = 64 << 20  # of proposals in a leader's log; further proposals wait for a commit
@@ -106,7 +109,8 @@ async def start_member(
             context.current()
 
     # Open the database and the WAL, and build the member from their contents.
-    tree.add("storage", storage := StorageService(config, reactor, peer_client_tls, preloader, while_loading))
+    storage = StorageService(config, reactor, peer_server_tls, peer_client_tls, preloader, while_loading)
+    tree.add("storage", storage)
     await tree.start_children()
     contents = storage.contents
     peer_metrics = PeerMetrics(contents.member_id, monotonic)
@@ -161,6 +165,10 @@ async def start_member(
     tree.add("tasks", tasks := BackgroundTasks(member))
     await tree.start_children()
     await tasks.become_ready()
+    if storage.is_healing:
+        await member.state.database.make_durable()
+        await storage.worker.run(healing.finish, config.data_dir)
+        _log.warn("healed: the database is complete again, at revision {revision}", revision=applier.store.revision)
     ports.on_client.append(keeper.saw)
     tree.add("certificate-register", keeper)
     await tree.start_children()
@@ -176,6 +184,9 @@ async def start_member(
         tree.add("audit-log", audit_log := AuditLogService(config.audit_log, StorageWorker(reactor)))
         audit = Audit(metrics, applier, audit_log.write, wall_time)
         find_authors = partial(audit_log.find_authors, created_s=recorded_since_s(config.data_dir) or wall_time())
+    if isinstance(contents.backend, EncryptedBackend):
+        tree.add("encryption", changer := KeyChanger(member, contents.backend, StorageWorker(reactor)))
+        metrics.include(changer)
     backup = AutoBackup(member, StorageWorker(reactor)) if config.backup_dir else None
     if backup is not None:  # before the ports, so that it stops after the last write
         tree.add("shipping", shipper := Shipper(member, StorageWorker(reactor), backup.check_changes))
