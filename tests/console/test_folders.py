@@ -6,8 +6,10 @@ from pathlib import Path
 
 from playwright.sync_api import expect
 
-from tests.console.browser import NARROW, SharedServerCase
+from tests.console.browser import NARROW, BrowserCase, SharedServerCase
+from tests.support.console import PASSWORD
 from twistedkv.pb import rpc_pb2 as pb
+from twistedkv.pb.auth_pb2 import Permission
 
 MARKUP = "<img src=x onerror=alert(1)>"
 
@@ -201,3 +203,22 @@ class TransferTests(FolderCase):
         self.confirm("Import")
         expect(self.dialog().get_by_role("alert")).to_have_count(2)
         self.assertEqual(self.data(), {"a/1": "1"})
+
+
+class RestrictedTests(BrowserCase):
+    def test_undo_with_leases(self):
+        """A user who may not list the leases can undo the change and the deletion of keys that have one."""
+        self.start_server(plaintext=True)
+        self.grant(0x20, ["f/a", "theirs"], "old")
+        self.grant(0x30, ["f/b"], "old")
+        self.add_users(alice=[Permission(permType=Permission.READWRITE, key=b"f/", range_end=b"f0")])
+        page = self.open_console("--user", f"alice:{PASSWORD}", view="keys/f/")
+        page.get_by_label("Value of f/a").fill("new")
+        self.press("Remove f/b")
+        self.press("Review and save")
+        self.confirm("Save")
+        self.press("Undo")
+        expect(page.locator("#notices")).to_contain_text("Undone for 2 keys")
+        self.act_as("root")
+        pairs = self.call(pb.RangeRequest(key=b"f/", range_end=b"f0")).kvs
+        self.assertEqual([(each.value, each.lease) for each in pairs], [(b"old", 0x20), (b"old", 0x30)])

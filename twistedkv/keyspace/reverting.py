@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from array import array
+from bisect import bisect_right
 from collections.abc import AsyncGenerator, Sequence
 from typing import Final, NamedTuple
 
@@ -14,7 +16,7 @@ from twistedkv.pb import rpc_pb2 as pb
 
 USUAL_TXN_OPS: Final = 128  # the default of --max-txn-ops
 _USUAL_REQUEST_BYTES: Final = 1_570_000  # the default of --max-request-bytes, less a header
-_FRAMING_BYTES: Final = 8  # of a compare and an operation in a transaction
+_NO_LIMIT: Final = 1 << 62
 
 
 class Step(NamedTuple):
@@ -32,7 +34,6 @@ class Reversal:
         max_bytes: of a request; 0 for the servers' default.
 
     Attributes:
-        size_bytes: of all changes.
         skipped: the number of deleted keys that are not restored, because their lease has ended.
         done: the number of keys that were changed.
     """
@@ -41,14 +42,21 @@ class Reversal:
         self._channel = channel
         self._with_leases = with_leases
         self._max_bytes = max_bytes or _USUAL_REQUEST_BYTES
-        self._leases: set[int] | None = None  # that exist; None until one is needed
-        self._changes: list[tuple[pb.Compare, pb.RequestOp]] = []
-        self._max_ops: int | None = None
-        self.size_bytes = self.skipped = self.done = 0
+        self._has_lease: dict[int, bool] = {}
+        # Each change is a serialized TxnRequest, and so is a run of them. As messages, they would take 2 kB each.
+        self._changes = bytearray()
+        self._starts = array("q", [0])  # of each change, and of the next one
+        self._max_ops = _NO_LIMIT
+        self.skipped = self.done = 0
 
     @property
     def count(self) -> int:
         """The number of keys that change."""
+        return len(self._starts) - 1
+
+    @property
+    def size_bytes(self) -> int:
+        """The size of all changes."""
         return len(self._changes)
 
     async def add(self, each: Difference) -> bool:
@@ -61,15 +69,17 @@ class Reversal:
             change = pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=each.key))
         else:
             put = pb.PutRequest(key=each.key, value=then.value, lease=then.lease)
-            if then.lease and then.lease not in await self._existing_leases():
+            if now is not None and then.lease and then.lease == now.lease:
+                put.lease, put.ignore_lease = 0, True  # naming it would need permission for all of its keys
+            elif then.lease and not await self._lease_exists(then.lease):
                 if now is None and not self._with_leases:
                     self.skipped += 1
                     return False
                 put.lease, put.ignore_lease = 0, now is not None
             change = pb.RequestOp(request_put=put)
         unchanged = Key(each.key).mod_revision == (0 if now is None else now.mod_revision)
-        self._changes.append((unchanged, change))
-        self.size_bytes += change.ByteSize() + unchanged.ByteSize()
+        self._changes += pb.TxnRequest(compare=[unchanged], success=[change]).SerializeToString()
+        self._starts.append(len(self._changes))
         return True
 
     async def plan(self) -> int:
@@ -77,7 +87,7 @@ class Reversal:
         while parts := self._parts():
             longest = max(parts, key=len)
             try:
-                await self._channel.unary(REPEATABLE_TXN, pb.TxnRequest(compare=[each for each, _ in longest]))
+                await self._channel.unary(REPEATABLE_TXN, pb.TxnRequest(compare=self._request(longest).compare))
                 break
             except TooManyOpsError:
                 if len(longest) == 1:
@@ -93,7 +103,7 @@ class Reversal:
         """
         await self.plan()  # may reconnect, if the connection was lost meanwhile; a change must not be repeated
         for part in self._parts():
-            request = pb.TxnRequest(compare=[each for each, _ in part], success=[each for _, each in part])
+            request = self._request(part)
             try:
                 response = await self._channel.unary(methods.TXN, request)
             except LeaseNotFoundError:
@@ -107,20 +117,20 @@ class Reversal:
         changed = f"only {self.done:,} of {self.count:,} keys were changed" if self.done else "nothing was changed"
         return RPCError(Code.ABORTED, f"{changed}: {reason} in the meantime")
 
-    def _parts(self) -> list[list[tuple[pb.Compare, pb.RequestOp]]]:
-        parts: list[list[tuple[pb.Compare, pb.RequestOp]]] = []
-        free_bytes = 0
-        for unchanged, change in self._changes:
-            size = unchanged.ByteSize() + change.ByteSize() + _FRAMING_BYTES
-            if size > free_bytes or len(parts[-1]) == self._max_ops:
-                parts.append([])
-                free_bytes = self._max_bytes
-            parts[-1].append((unchanged, change))
-            free_bytes -= size
+    def _parts(self) -> list[range]:
+        """The numbers of the changes in each transaction."""
+        parts, first = [], 0
+        while first < self.count:
+            fitting = bisect_right(self._starts, self._starts[first] + self._max_bytes) - 1 - first
+            parts.append(range(first, first + min(max(fitting, 1), self._max_ops)))
+            first = parts[-1].stop
         return parts
 
-    async def _existing_leases(self) -> set[int]:
-        if self._leases is None:
-            response = await self._channel.unary(methods.LEASE_LEASES, pb.LeaseLeasesRequest())
-            self._leases = {lease.ID for lease in response.leases}
-        return self._leases
+    def _request(self, part: range) -> pb.TxnRequest:
+        return pb.TxnRequest.FromString(bytes(self._changes[self._starts[part.start] : self._starts[part.stop]]))
+
+    async def _lease_exists(self, lease: int) -> bool:
+        if lease not in self._has_lease:  # to list all leases, the user would have to be allowed to read all their keys
+            response = await self._channel.unary(methods.LEASE_TIME_TO_LIVE, pb.LeaseTimeToLiveRequest(ID=lease))
+            self._has_lease[lease] = response.TTL >= 0
+        return self._has_lease[lease]
