@@ -187,6 +187,18 @@ class TransferTests(FolderCase):
         self.undo()
         self.assertEqual(self.data(), pairs)
 
+    def test_import_after_a_change(self):
+        """An import does not overwrite what was written after its preview."""
+        self.open_folder("a/", {"a/HOST": "old"})
+        self.press("Import")
+        file = {"name": ".env", "mimeType": "text/plain", "buffer": b"HOST=mine\nPORT=1\n"}
+        self.dialog().get_by_label("File").set_input_files(file)
+        expect(self.dialog().get_by_role("rowheader")).to_have_count(2)
+        self.put_all({"a/HOST": "theirs"})
+        self.confirm("Import")
+        expect(self.dialog().get_by_role("alert")).to_be_visible()
+        self.assertEqual(self.data(), {"a/HOST": "theirs"})
+
     def test_files_of_other_programs(self):
         """Variables go into the folder, nested JSON becomes keys, and an invalid file cannot be imported."""
         self.open_folder("a/", {"a/1": "1"})

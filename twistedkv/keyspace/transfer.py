@@ -8,17 +8,19 @@ import time
 from collections.abc import AsyncGenerator, Iterable, Iterator, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from twistedkv.client import methods
 from twistedkv.client.kv.rangereader import RangeReader
-from twistedkv.client.kv.txn import split_into_txns
+from twistedkv.client.kv.txn import Key, split_into_txns
 from twistedkv.client.transport.channel import Channel
-from twistedkv.errors import KVError, RequestTooLargeError
+from twistedkv.errors import Code, KVError, RequestTooLargeError, RPCError
 from twistedkv.keyspace.comparing import MAX_TXN_OPS, REPEATABLE_TXN, Difference, read_keys
 from twistedkv.keyspace.records import Format, RecordError, read_records
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.kv_pb2 import KeyValue
+
+_NO_KEY: Final = KeyValue()
 
 
 async def export_keys(reader: RangeReader, style: Format) -> AsyncGenerator[tuple[str, Sequence[KeyValue]], None]:
@@ -106,27 +108,42 @@ class Written(NamedTuple):
 
 
 class KeyWriter:
-    """Writes items to the cluster, except those that it already has."""
+    """Writes items to the cluster, except those that it already has.
 
-    def __init__(self, channel: Channel) -> None:
+    Args:
+        seen: compare with this revision, and overwrite no later change; 0 overwrites whatever is there.
+    """
+
+    def __init__(self, channel: Channel, seen: int = 0) -> None:
         self._channel = channel
+        self._seen = seen
         self._leases: dict[int, int] = {}  # IDs by the time at which they end
 
     async def write(self, batch: Sequence[Item], is_dry: bool) -> Written:
-        """Compare a batch, and write the items that differ unless ``is_dry``."""
+        """Compare a batch, and write the items that differ unless ``is_dry``.
+
+        Raises:
+            RPCError: with the code ABORTED if a key has changed since it was seen. Nothing of the batch is written.
+        """
         wanted = {item.key: item for item in batch}  # a file may have a key twice, and a transaction may not
-        existing = await read_keys(self._channel, wanted)
+        existing = await read_keys(self._channel, wanted, self._seen)
         items = [item for item in wanted.values() if not item.equals(existing.get(item.key))]
         revision = 0
         if items and not is_dry:
             puts = [pb.PutRequest(key=each.key, value=each.value, lease=await self._lease(each)) for each in items]
             request = pb.TxnRequest(success=[pb.RequestOp(request_put=put) for put in puts])
+            if self._seen:
+                for each in items:
+                    request.compare.append(Key(each.key).mod_revision == existing.get(each.key, _NO_KEY).mod_revision)
             try:
-                revision = (await self._channel.unary(REPEATABLE_TXN, request)).header.revision
+                response = await self._channel.unary(methods.TXN if self._seen else REPEATABLE_TXN, request)
             except KVError as error:
                 if len(batch) > 1 or not _is_too_large(error):
                     raise
                 return Written(too_large=batch[0].key)
+            if not response.succeeded:
+                raise RPCError(Code.ABORTED, "somebody else has changed one of the keys since the preview")
+            revision = response.header.revision
         changes = [Difference(each.key, existing.get(each.key), KeyValue(value=each.value)) for each in items]
         return Written(changes, len(wanted) - len(items), revision)
 

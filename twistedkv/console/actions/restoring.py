@@ -9,6 +9,7 @@ from __future__ import annotations
 import io
 from collections.abc import AsyncGenerator, Iterable, Mapping
 from contextlib import aclosing
+from itertools import islice
 from typing import Any, Final
 
 from twisted.internet.threads import deferToThreadPool
@@ -24,11 +25,12 @@ from twistedkv.errors import Code, RPCError
 from twistedkv.keyspace.comparing import Difference, read_keys
 from twistedkv.keyspace.records import RecordError, json_format, yaml_format
 from twistedkv.keyspace.reverting import USUAL_TXN_OPS, Reversal
-from twistedkv.keyspace.transfer import KeyWriter, Source, batches_of, export_keys
+from twistedkv.keyspace.transfer import Item, KeyWriter, Source, batches_of, export_keys
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.kv_pb2 import KeyValue
 
 _SHOWN: Final = 100  # changes in a preview
+_PARSED: Final = 1000  # keys of a file at a time; a thread cannot be cancelled
 _MAX_BYTES: Final = 128_000_000  # of a revert, which is held in memory, maybe in that of a member
 
 
@@ -63,8 +65,7 @@ async def restore_keys(session: Session, parameters: Mapping[str, Any]) -> Async
     channel, is_preview = session.channel, parameter_of(parameters, "isPreview", bool, default=False)
     session.check_may_change()
     prefix, other = bytes_of(parameters, "prefix"), bytes_of(parameters, "otherPrefix")
-    newest = pb.RangeRequest(key=prefix or b"\0", count_only=True)
-    seen = number_of(parameters, "seen", 0) or (await channel.unary(methods.RANGE, newest)).header.revision
+    seen = await _seen(channel, parameters, prefix)
     left = RangeReader(channel, prefix, seen)
     right = RangeReader(channel, other, number_of(parameters, "otherRevision") or seen)
     if "names" in parameters:
@@ -90,6 +91,12 @@ async def restore_keys(session: Session, parameters: Mapping[str, Any]) -> Async
         return
     async for step in reversal.commit():
         yield {"done": reversal.done, "of": reversal.count, "step": step_of(*step)}
+
+
+async def _seen(channel: Channel, parameters: Mapping[str, Any], key: bytes) -> int:
+    """The revision of the preview, or else the current one. The user must be allowed to read ``key``."""
+    newest = pb.RangeRequest(key=key or b"\0", count_only=True)
+    return number_of(parameters, "seen", 0) or (await channel.unary(methods.RANGE, newest)).header.revision
 
 
 async def _named_keys(
@@ -156,19 +163,26 @@ async def export_file(session: Session, parameters: Mapping[str, Any]) -> AsyncG
 
 
 async def import_file(session: Session, parameters: Mapping[str, Any]) -> AsyncGenerator[object, None]:
-    """Import the ``content`` of the file ``name``, as ``tkv import`` does with ``from``, ``to`` and ``nested``."""
+    """Import the ``content`` of the file ``name``, as ``tkv import`` does with ``from``, ``to`` and ``nested``.
+
+    Keys that have changed since the revision ``seen``, which the preview has returned, are not overwritten.
+    """
     session.check_may_change()
     channel, is_preview = session.channel, parameter_of(parameters, "isPreview", bool, default=False)
     name, nested = parameter_of(parameters, "name", str), parameter_of(parameters, "nested", str, "")
     source = Source(name, bytes_of(parameters, "from"), bytes_of(parameters, "to"), False, nested or None)
     file: Any = io.BufferedReader(io.BytesIO(bytes_of(parameters, "content")))
+    found, reactor = source.items(file), channel.reactor
+    items: dict[bytes, Item] = {}  # the last value of a key counts
     try:
-        items = await deferToThreadPool(channel.reactor, channel.reactor.getThreadPool(), list, source.items(file))
+        while some := await deferToThreadPool(reactor, reactor.getThreadPool(), list, islice(found, _PARSED)):
+            items.update((each.key, each) for each in some)
     except RecordError as error:
         raise RPCError(Code.INVALID_ARGUMENT, f"cannot import {name}: {error}") from None
-    writer, preview = KeyWriter(channel), _Preview()
+    seen = await _seen(channel, parameters, next(iter(items))) if items else 0
+    writer, preview = KeyWriter(channel, seen), _Preview()
     done = same = transactions = 0
-    for batch in batches_of(items):
+    for batch in batches_of(items.values()):
         written = await writer.write(batch, is_preview)
         if written.too_large:
             key = written.too_large.decode(errors="backslashreplace")
@@ -179,4 +193,4 @@ async def import_file(session: Session, parameters: Mapping[str, Any]) -> AsyncG
         step = step_of(written.revision, (each.key for each in written.changes)) if written.revision else None
         yield {"done": done, "of": len(items), "step": step}
     if is_preview:
-        yield preview.line(same=same, skipped=source.leased, transactions=transactions)
+        yield preview.line(seen=str(seen), same=same, skipped=source.leased, transactions=transactions)

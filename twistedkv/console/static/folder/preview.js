@@ -8,6 +8,8 @@ import { countLabel, numberLabel } from "../shared/labels.js";
 import { Secret } from "../shared/secrets.js";
 import { shortValue } from "./rows.js";
 
+const SETTLE_MS = 200; // without typing, before the server is asked; an import sends the whole file each time
+
 /** @param {{changes: server.Row[]}} properties the names are whole keys */
 export function ChangeList({ changes }) {
   /** @param {string} name @param {server.Cell | null} cell @param {string} kind @param {string} title */
@@ -43,6 +45,7 @@ export function Plan({ read, inputs, onPlan, skipped }) {
     };
     show("Comparing…");
     (async () => {
+      await new Promise((resolve) => setTimeout(resolve, SETTLE_MS));
       for await (const line of read(request.signal)) show("changes" in line ? line : readingLabel(line));
     })().catch((failure) => isAborted(failure) || show(new Error(messageOf(failure))));
     return () => request.abort();

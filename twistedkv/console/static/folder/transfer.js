@@ -75,10 +75,10 @@ export function importFile(prefix) {
     title: "Import keys",
     content: html`<${ImportPreview} prefix=${prefix} choice=${choice} />`,
     action: "Import",
-    act: (_, report, signal) =>
-      checked(choice.plan ?? null) &&
-      choice.parameters &&
-      carryOut(follow("import", choice.parameters, signal), "Imported", report),
+    act: (_, report, signal) => {
+      const { seen } = checked(choice.plan ?? null);
+      return choice.parameters && carryOut(follow("import", { ...choice.parameters, seen }, signal), "Imported", report);
+    },
   });
 }
 

@@ -48,7 +48,7 @@ declare namespace server {
       Progress & { text: string; names: string[] },
     ];
     import: [
-      { name: string; content: string; from: string; to: string; nested: string; isPreview?: boolean },
+      { name: string; content: string; from: string; to: string; nested: string; seen?: string; isPreview?: boolean },
       Progress | Plan,
     ];
     restore: [Sides & { names?: string[]; filter?: string; seen?: string; isPreview?: boolean }, Progress | Plan];
