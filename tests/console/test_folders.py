@@ -145,6 +145,22 @@ class TimeTests(FolderCase):
         expect(self.page.get_by_role("button", name="Undo")).to_have_count(0)
         self.assertEqual(self.data(), {"f/a": "1", "f/sub/b": "2"})
 
+    def test_undo_after_cancel(self):
+        """Cancel stops a rename, and Undo covers all that was done, also the transaction that was under way."""
+        pairs = {f"f/{number}": "1" for number in range(300)}
+        self.open_folder("f/", pairs)
+        held = []
+        self.page.route("**/copy", lambda route: held.append(route))
+        self.press("Rename")
+        self.confirm("Rename", name="g/")
+        with self.page.expect_response("**/stop"):
+            self.confirm("Cancel")
+        held[0].continue_()
+        expect(self.page.locator("#notices")).to_contain_text("50 of 300")
+        self.assertEqual(sum(key.startswith("g/") for key in self.data()), 50)
+        self.undo()
+        self.assertEqual(self.data(), pairs)
+
 
 class TransferTests(FolderCase):
     def test_compare_and_copy(self):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import secrets
+from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from enum import Enum
@@ -48,6 +49,7 @@ class Session:
             other members do not know the user.
         is_valid: returns false for a browser that has to sign in again.
         name: what the user calls the cluster; empty if it has no name.
+        stopped_jobs: the latest changes of many keys that a page has cancelled.
         monitor: samples the members as this user, so sessions do not share their samples.
         snapshots: sends snapshots to browsers.
     """
@@ -60,6 +62,7 @@ class Session:
     is_valid: Callable[[Peer], bool] = lambda browser: True
     name: str = ""
     has_ended: bool = field(default=False, init=False)
+    stopped_jobs: deque[int] = field(default_factory=lambda: deque(maxlen=20), init=False)
     monitor: ClusterMonitor = field(init=False)
     snapshots: SnapshotDownloads = field(init=False)
 

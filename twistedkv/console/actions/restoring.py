@@ -89,6 +89,7 @@ async def restore_keys(session: Session, parameters: Mapping[str, Any]) -> Async
     if is_preview:
         yield preview.line(seen=str(seen), skipped=reversal.skipped, transactions=await reversal.plan())
         return
+    yield {"done": 0, "of": reversal.count}  # the user may have cancelled while the keys were read
     async for step in reversal.commit():
         yield {"done": reversal.done, "of": reversal.count, "step": step_of(*step)}
 
@@ -182,6 +183,7 @@ async def import_file(session: Session, parameters: Mapping[str, Any]) -> AsyncG
     seen = await _seen(channel, parameters, next(iter(items))) if items else 0
     writer, preview = KeyWriter(channel, seen), _Preview()
     done = same = transactions = 0
+    yield {"done": 0, "of": len(items)}  # the user may have cancelled while the file was read
     for batch in batches_of(items.values()):
         written = await writer.write(batch, is_preview)
         if written.too_large:

@@ -8,6 +8,7 @@ JSON API.
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
+from contextlib import aclosing
 from typing import Any, Final
 
 import twistedkv
@@ -26,7 +27,9 @@ from twistedkv.console.actions import (
     users,
     v2,
 )
+from twistedkv.console.encoding import number_of
 from twistedkv.console.sessions import Session
+from twistedkv.errors import Code, RPCError
 
 
 async def describe_session(session: Session, parameters: Mapping[str, Any]) -> object:
@@ -44,6 +47,26 @@ async def describe_session(session: Session, parameters: Mapping[str, Any]) -> o
 Parameters = Mapping[str, Any]
 Action = Callable[[Session, Parameters], Awaitable[object]]
 Stream = Callable[[Session, Parameters], AsyncGenerator[object, None]]
+
+
+async def stop_job(session: Session, parameters: Mapping[str, Any]) -> None:
+    """End the stream that has the same ``job`` after its current transaction.
+
+    A page that hung up instead would not learn of that transaction, and could not undo it.
+    """
+    session.stopped_jobs.append(number_of(parameters, "job"))
+
+
+def _stoppable(stream: Stream) -> Stream:
+    async def lines(session: Session, parameters: Parameters) -> AsyncGenerator[object, None]:
+        async with aclosing(stream(session, parameters)) as values:
+            async for each in values:
+                yield each
+                if parameters.get("job") in session.stopped_jobs:
+                    raise RPCError(Code.CANCELLED, "the change was cancelled")
+
+    return lines
+
 
 ACTIONS: Final[Mapping[str, Action]] = {
     "access": users.check_access,
@@ -67,6 +90,7 @@ ACTIONS: Final[Mapping[str, Action]] = {
     "service-changes": services.read_service_changes,
     "services": services.read_services,
     "session": describe_session,
+    "stop": stop_job,
     "timeline": folders.read_timeline,
     "times": history.read_times,
     "users": users.list_users,
@@ -75,13 +99,13 @@ ACTIONS: Final[Mapping[str, Action]] = {
 STREAMS: Final[Mapping[str, Stream]] = {
     "changes": changes.watch_changes,
     "cluster": cluster.follow_cluster,
-    "copy": copying.copy_keys,
+    "copy": _stoppable(copying.copy_keys),
     "defragment": cluster.defragment,
-    "delete-level": copying.delete_level,
+    "delete-level": _stoppable(copying.delete_level),
     "export": restoring.export_file,
     "history": history.read_history,
-    "import": restoring.import_file,
-    "restore": restoring.restore_keys,
+    "import": _stoppable(restoring.import_file),
+    "restore": _stoppable(restoring.restore_keys),
     "search": search.search_keys,
     "sizes": levels.measure_levels,
     "snapshot": cluster.save_snapshot,

@@ -152,6 +152,6 @@ function restore(title, [action, done], parameters) {
       read=${(/** @type {AbortSignal} */ signal) => follow("restore", { ...parameters, isPreview: true }, signal)} />`,
     action,
     act: (_, report, signal) =>
-      carryOut(follow("restore", { ...parameters, seen: checked(plan).seen }, signal), done, report),
+      carryOut("restore", { ...parameters, seen: checked(plan).seen }, done, report, signal),
   });
 }

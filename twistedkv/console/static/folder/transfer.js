@@ -77,7 +77,7 @@ export function importFile(prefix) {
     action: "Import",
     act: (_, report, signal) => {
       const { seen } = checked(choice.plan ?? null);
-      return choice.parameters && carryOut(follow("import", { ...choice.parameters, seen }, signal), "Imported", report);
+      return choice.parameters && carryOut("import", { ...choice.parameters, seen }, "Imported", report, signal);
     },
   });
 }

@@ -1,5 +1,5 @@
 // Changes keys, and offers to undo that.
-import { call, follow } from "../server/api.js";
+import { ask, call, follow } from "../server/api.js";
 import { messageOf } from "../server/request.js";
 import { notify, offer } from "../shared/dialogs.js";
 import { countLabel, numberLabel } from "../shared/labels.js";
@@ -54,11 +54,19 @@ export function putIfUnchanged(name, value, revision, text) {
 /**
  * Report the progress of a stream that changes keys, and offer to undo what it has done, also if it fails or the user
  * cancels it. Returns how many keys are done.
- * @param {AsyncIterable<server.Progress | server.Plan>} stream
+ * @template {"copy" | "delete-level" | "import" | "restore"} Stream
+ * @param {Stream} name
+ * @param {server.Streams[Stream][0]} parameters
  * @param {string} verb such as "Copied"
  * @param {(text: string) => void} report
+ * @param {AbortSignal} signal asks the server to stop; the stream stays open for the transaction that is under way
  */
-export async function carryOut(stream, verb, report) {
+export async function carryOut(name, parameters, verb, report, signal) {
+  const job = Math.floor(Math.random() * Number.MAX_SAFE_INTEGER);
+  const stop = () => ask("stop", { job }).catch((failure) => notify(`Could not stop: ${messageOf(failure)}`));
+  signal.addEventListener("abort", stop);
+  /** @type {AsyncIterable<server.Progress | server.Plan>} */
+  const stream = follow(name, { ...parameters, job });
   const steps = [];
   let last = { done: 0, of: 0 };
   const state = () => `${verb} ${numberLabel(last.done)} of ${countLabel(last.of, "key")}`;
@@ -72,6 +80,8 @@ export async function carryOut(stream, verb, report) {
   } catch (failure) {
     if (steps.length) offerUndo(`Stopped. ${state()}.`, steps);
     throw failure;
+  } finally {
+    signal.removeEventListener("abort", stop);
   }
   if (last.done) offerUndo(`${verb} ${countLabel(last.done, "key")}.`, steps);
   return last.done;

@@ -1,5 +1,5 @@
 // Creates, copies, renames and deletes keys and levels, after saying what will happen.
-import { call, follow } from "../server/api.js";
+import { call } from "../server/api.js";
 import { addressOf, fromText, keyLabel, typedKey } from "../shared/bytes.js";
 import { confirm } from "../shared/dialogs.js";
 import { html } from "../shared/html.js";
@@ -52,7 +52,7 @@ export async function copyKeys(name, moves, count = 0) {
       // Without the separator, "a/b" would become "cb" if somebody renames "a/" to "c".
       const target = typedKey(isLevel && !fields.name.endsWith("/") ? `${fields.name}/` : fields.name);
       const parameters = { from: name, to: target, isLevel, moves };
-      const done = await carryOut(follow("copy", parameters, signal), moves ? "Renamed" : "Copied", report);
+      const done = await carryOut("copy", parameters, moves ? "Renamed" : "Copied", report, signal);
       if (!done) throw new Error("The key no longer exists.");
       go(target);
     },
@@ -93,7 +93,7 @@ export async function deleteLevel(name, count) {
     dangerous: true,
     act: async (fields, report, signal) => {
       if (needsName && fields.name !== expected) throw new Error(`Type exactly ${expected} to confirm.`);
-      await carryOut(follow("delete-level", { prefix: name }, signal), "Deleted", report);
+      await carryOut("delete-level", { prefix: name }, "Deleted", report, signal);
     },
   });
   if (done) go("");

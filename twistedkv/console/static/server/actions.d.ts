@@ -30,6 +30,7 @@ declare namespace server {
     "service-changes": [{ after: string }, Latest<ServiceChange>];
     services: [Empty, Services];
     session: [Empty, Session];
+    stop: [{ job: number }, null];
     timeline: [{ prefix: string }, { oldest: number; newest: number; hasTimes: boolean }];
     times: [{ revisions: string[] }, Record<string, number>];
     users: [Empty, Users];
