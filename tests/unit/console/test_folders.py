@@ -148,6 +148,16 @@ class FolderTests(MemoryClusterCase):
         self.undo(self.lines(copy_keys, **{"from": "a/", "to": "b/"}, isLevel=True, moves=True))
         self.assertEqual(self.data(), pairs)
 
+    def test_undo_keeps_what_others_need(self):
+        """A renamed key stays if its old name is in use again, or if somebody has written it anew with a lease."""
+        self.ask(methods.LEASE_GRANT, pb.LeaseGrantRequest(ID=7, TTL=100))
+        self.write({"a/1": "one", "a/2": "two", "a/3": "three"})
+        lines = self.lines(copy_keys, **{"from": "a/", "to": "b/"}, isLevel=True, moves=True)
+        self.write({"a/1": "theirs"})
+        self.write({"b/2": "two"}, lease=7)
+        self.undo(lines)
+        self.assertEqual(self.data(), {"a/1": "theirs", "b/1": "one", "a/2": "two", "b/2": "two", "a/3": "three"})
+
     def test_read_only(self):
         """A read-only console refuses all that changes keys."""
         self.session.is_read_only = True

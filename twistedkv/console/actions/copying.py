@@ -58,7 +58,7 @@ async def _copy(session: Session, pairs: list[KeyValue], source: bytes, target: 
     response = await session.channel.unary(methods.TXN, pb.TxnRequest(compare=conditions, success=changes))
     if not response.succeeded:
         raise RPCError(Code.FAILED_PRECONDITION, await _reason(session, names))
-    return step_of(response.header.revision, (each.key for each in conditions))
+    return step_of(response.header.revision, (each.key for each in conditions)) | {"isMove": moves}
 
 
 async def _reason(session: Session, names: list[bytes]) -> str:

@@ -34,7 +34,7 @@ _PARSED: Final = 1000  # keys of a file at a time; a thread cannot be cancelled
 _MAX_BYTES: Final = 128_000_000  # of a revert, which is held in memory, maybe in that of a member
 
 
-def step_of(revision: int, keys: Iterable[bytes]) -> object:
+def step_of(revision: int, keys: Iterable[bytes]) -> dict[str, object]:
     """What :func:`undo` needs to know about a transaction."""
     return {"revision": str(revision), "keys": [base64_of(key) for key in keys]}
 
@@ -117,7 +117,7 @@ async def undo(session: Session, parameters: Mapping[str, Any]) -> AsyncGenerato
 
     Args:
         parameters: each step has its ``revision``, and its ``keys``, or the ``first`` key and the ``end`` of a range
-            that it has deleted.
+            that it has deleted. With ``isMove``, the keys are the new names followed by the old ones.
     """
     session.check_may_change()
     channel, steps = session.channel, parameter_of(parameters, "steps", list)
@@ -131,19 +131,26 @@ async def undo(session: Session, parameters: Mapping[str, Any]) -> AsyncGenerato
             span = pb.RangeRequest(key=bytes_of(step, "first"), range_end=bytes_of(step, "end"), keys_only=True)
             span.revision = revision - 1
             keys = [each.key for each in (await channel.unary(methods.RANGE, span)).kvs]
+        new_names = dict(zip(keys[len(keys) // 2 :], keys, strict=False)) if step.get("isMove") else {}
         for batch in split_into_txns(keys, len, USUAL_TXN_OPS):
             before, after, now = [await read_keys(channel, batch, each) for each in (revision - 1, revision, 0)]
             reversal = Reversal(channel)
-            for key in batch:
-                change = Difference(key, now.get(key), before.get(key))
-                if change.differs and Difference(key, now.get(key), after.get(key)).differs:
+            changes = [change for key in batch if (change := Difference(key, now.get(key), before.get(key))).differs]
+            left_alone = {each.key for each in changes if _content(each.left) != _content(after.get(each.key))}
+            left_alone |= {new_names.get(key, key) for key in left_alone}  # or the value would be under neither name
+            for each in changes:
+                if each.key in left_alone:
                     kept += 1
-                elif change.differs:
-                    await reversal.add(change)
+                else:
+                    await reversal.add(each)
             async for _ in reversal.commit():
                 pass
             done, skipped = done + reversal.done, skipped + reversal.skipped
             yield {"done": done, "kept": kept, "skipped": skipped}
+
+
+def _content(pair: KeyValue | None) -> tuple[bytes, int] | None:
+    return None if pair is None else (pair.value, pair.lease)
 
 
 async def export_file(session: Session, parameters: Mapping[str, Any]) -> AsyncGenerator[object, None]:

@@ -90,7 +90,7 @@ declare namespace server {
   type Cell = { start: string; bytes: number; revision: string; lease: string };
   type Row = { name: string; left: Cell | null; right: Cell | null; differs?: boolean };
   type Table = { rows: Row[]; count: number; differing: number; times: Record<string, number> };
-  type Step = { revision: string } & ({ keys: string[] } | { first: string; end: string });
+  type Step = { revision: string } & ({ keys: string[]; isMove?: boolean } | { first: string; end: string });
   type Counts = Record<"created" | "changed" | "deleted" | "skipped" | "transactions", number>;
   type Plan = Counts & { changes: Row[]; same?: number; seen?: string };
 
