@@ -178,6 +178,14 @@ class TransferTests(FolderCase):
         expect(self.names).to_have_text(["b", "a", "c"])
         self.assertEqual(self.data(), pairs | {"c/prod/c": "3"})
 
+    def test_compare_with_secrets(self):
+        """The lines of a value stay hidden if only the other folder's name suggests a secret."""
+        self.open_folder("plain/", {"plain/a": "x\ny", "secrets/a": "x\nhunter2"})
+        self.press("Compare")
+        self.press("line by line")
+        expect(self.page.get_by_role("button", name="Show the value of secrets/a")).to_have_count(2)
+        expect(self.page.locator("main")).not_to_contain_text("hunter2")
+
     def test_export_and_import(self):
         """An export is imported under another prefix after a preview, and that can be undone."""
         pairs = {"a/1": MARKUP, "a/2": "ü", "b/2": "other"}

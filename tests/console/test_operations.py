@@ -100,3 +100,8 @@ class V2Tests(BrowserCase):
         self.press("Delete")
         self.confirm("Delete")
         expect(self.row("b")).to_have_count(0)
+        connection.ask(V2Request("PUT", b"/v2/keys/password?value=hunter2"))
+        self.return_to(self.page)
+        self.row("password").click()
+        self.press("Show the value of /password")
+        expect(self.page.locator(".value")).to_have_text("hunter2")

@@ -9,7 +9,7 @@ import { confirm } from "../shared/dialogs.js";
 import { html } from "../shared/html.js";
 import { emptyState, icon } from "../shared/icons.js";
 import { countLabel, numberLabel } from "../shared/labels.js";
-import { Secret } from "../shared/secrets.js";
+import { looksSecret, Secret } from "../shared/secrets.js";
 import { checked, Plan } from "./preview.js";
 import { joined, nameLink, shortValue, textOf, useTable } from "./rows.js";
 
@@ -138,7 +138,7 @@ function Lines({ name, left, right, prefix, otherPrefix, otherRevision, titles }
     [left?.revision, right?.revision],
   );
   if (error) return html`<p class="error" role="alert">${error}</p>`;
-  const key = joined(prefix, name);
+  const key = [joined(otherPrefix, name)].find(looksSecret) ?? joined(prefix, name);
   return values && html`<${Comparison} name=${key} before=${values[0]} after=${values[1]} titles=${titles} />`;
 }
 
@@ -151,7 +151,6 @@ function restore(title, [action, done], parameters) {
       onPlan=${(/** @type {server.Plan | null} */ found) => (plan = found)}
       read=${(/** @type {AbortSignal} */ signal) => follow("restore", { ...parameters, isPreview: true }, signal)} />`,
     action,
-    act: (_, report, signal) =>
-      carryOut("restore", { ...parameters, seen: checked(plan).seen }, done, report, signal),
+    act: (_, report, signal) => carryOut("restore", { ...parameters, seen: checked(plan).seen }, done, report, signal),
   });
 }

@@ -12,6 +12,7 @@ import { html } from "../shared/html.js";
 import { emptyState, icon } from "../shared/icons.js";
 import { durationLabel } from "../shared/labels.js";
 import { usePolling } from "../shared/polling.js";
+import { Secret } from "../shared/secrets.js";
 import { loadStyles } from "../shared/styles.js";
 
 loadStyles("keys/style.css");
@@ -111,6 +112,6 @@ function Detail({ name, onChange }) {
         <button class="danger" onClick=${remove}>${icon("trash")}Delete</button>
       </div>`
     }
-    ${!node.dir && html`<pre class="value" tabindex="0">${node.value}</pre>`}
+    ${!node.dir && html`<${Secret} name=${fromText(name)}><pre class="value" tabindex="0">${node.value}</pre><//>`}
   `;
 }
