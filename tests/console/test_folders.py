@@ -113,6 +113,7 @@ class TimeTests(FolderCase):
         self.call(pb.DeleteRangeRequest(key=b"gone/", range_end=b"gone0"))
         self.page.locator(".latest .deleted").get_by_role("link").click()
         expect(self.page.get_by_text("deleted since")).to_have_count(5)
+        expect(self.page.get_by_role("slider")).to_have_attribute("aria-valuetext", re.compile(r"\d:\d\d"))
 
     def test_revert_chosen_keys(self):
         """Only the chosen keys are reverted. A time before the history shows the oldest revision."""

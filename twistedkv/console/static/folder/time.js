@@ -17,7 +17,7 @@ export function Slider({ prefix, revision, onChange }) {
   const [line] = useAnswer((signal) => ask("timeline", { prefix }, signal), [prefix, changes]);
   const [times] = useAnswer(
     async (signal) => (revision && line?.hasTimes ? ask("times", { revisions: [String(revision)] }, signal) : {}),
-    [revision],
+    [revision, line?.hasTimes],
   );
   const [error, setError] = useState("");
   const isPast = revision > 0;
