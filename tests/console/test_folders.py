@@ -259,3 +259,17 @@ class RestrictedTests(BrowserCase):
         self.act_as("root")
         pairs = self.call(pb.RangeRequest(key=b"f/", range_end=b"f0")).kvs
         self.assertEqual([(each.value, each.lease) for each in pairs], [(b"old", 0x20), (b"old", 0x30)])
+
+    def test_more_than_may_be_read(self):
+        """The first page's link to all keys offers no tools that the cluster would refuse. The own folder has them."""
+        self.start_server(plaintext=True)
+        self.put("f/a", "1")
+        self.add_users(alice=[Permission(key=b"f/", range_end=b"f0")])
+        page = self.open_console("--user", f"alice:{PASSWORD}")
+        page.get_by_role("link", name="Go back in time").click()
+        expect(page.get_by_text("may not read")).to_be_visible()
+        expect(page.locator(".detail").get_by_role("button")).to_have_count(0)
+        self.row("f/").click()
+        expect(page.locator(".detail .tools").get_by_role("button")).to_have_text(["Compare", "Export"])
+        expect(page.locator(".detail").get_by_role("rowheader")).to_have_text(["a"])
+        expect(page.get_by_label("Value of f/a")).to_have_count(0)

@@ -6,7 +6,7 @@ import { Table } from "../folder/table.js";
 import { Slider } from "../folder/time.js";
 import { exportFolder, importFile } from "../folder/transfer.js";
 import { ask, call, follow } from "../server/api.js";
-import { isAborted, messageOf } from "../server/request.js";
+import { Code, hasCode, isAborted, messageOf } from "../server/request.js";
 import { useAnswer } from "../shared/answers.js";
 import { fromText, keyLabel, prefixEnd, typedKey } from "../shared/bytes.js";
 import { html, withValue } from "../shared/html.js";
@@ -23,6 +23,7 @@ loadStyles("folder/style.css");
 const SUGGESTED = 6; // folders to compare with
 const SETTLE_MS = 150; // without typing or sliding, before the table is read
 const REFRESH_MS = 2000; // between two measurements, while keys change
+const REFUSED = "Your user may not read all of these keys. Open one of your folders to see its table and its past.";
 
 /** A value as it was when it last stayed the same for a moment. @template T @param {T} value */
 function useSettled(value) {
@@ -38,7 +39,7 @@ function useSettled(value) {
 function useSize(name) {
   const [size, setSize] = useState(/** @type {server.Size | null} */ (null));
   const [isKey, setKey] = useState(false); // a key may have the name of a level
-  const [error, setError] = useState("");
+  const [error, setError] = useState(/** @type {unknown} */ (null));
   useEffect(() => {
     const request = new AbortController();
     let waiting = 0;
@@ -47,9 +48,9 @@ function useSize(name) {
       try {
         for await (const measured of follow("sizes", { prefixes: [name] }, request.signal)) setSize(measured);
         if (name) setKey(Boolean((await call("kv/range", { key: name, count_only: true }, request.signal)).count));
-        setError("");
+        setError(null);
       } catch (failure) {
-        if (!isAborted(failure)) setError(messageOf(failure));
+        if (!isAborted(failure)) setError(failure);
       }
     };
     measure();
@@ -93,9 +94,11 @@ export function LevelDetail({ name, rights, start }) {
       return past ? beside(name, past) : html`<${Table} prefix=${name} filter=${filter} rights=${rights} />`;
     return otherPrefix === name ? emptyState("columns", "Type the name of another folder.") : beside(otherPrefix, 0);
   };
+  const heading = name ? html`<${Breadcrumb} name=${name} />` : html`<h1>All keys</h1>`;
+  if (!size && hasCode(error, Code.PERMISSION_DENIED)) return html`${heading}${emptyState("lock", REFUSED)}`;
   return html`
-    ${name ? html`<${Breadcrumb} name=${name} />` : html`<h1>All keys</h1>`}
-    ${error && !size && html`<p class="error" role="alert">${error}</p>`}
+    ${heading}
+    ${error && !size && html`<p class="error" role="alert">${messageOf(error)}</p>`}
     <div class="toolbar about">
       <span>${size && `${countLabel(size.count, "key")}, ${bytes}`}</span>
       <a class="button" href="#/changes/${encodeURIComponent(keyLabel(name))}">Watch changes</a>
