@@ -1,6 +1,6 @@
 // The frame of the page: tabs, the current view, colours, and help for the keyboard.
 import { render } from "preact";
-import { useEffect, useState } from "preact/hooks";
+import { useEffect, useLayoutEffect, useState } from "preact/hooks";
 import { HealthBadge } from "./cluster/health.js";
 import { ask } from "./server/api.js";
 import { messageOf, NO_RESPONSE } from "./server/request.js";
@@ -30,7 +30,8 @@ function route() {
 
 function useRoute() {
   const [current, setCurrent] = useState(route);
-  useEffect(() => {
+  useLayoutEffect(() => {
+    // useEffect would miss a change of the address before the first paint.
     const update = () => setCurrent(route());
     addEventListener("hashchange", update);
     return () => removeEventListener("hashchange", update);
