@@ -7,7 +7,7 @@ from typing import Any
 
 from tests.support.memorycluster import MemoryClusterCase
 from twistedkv.client import methods
-from twistedkv.console.actions import services
+from twistedkv.console.actions import latest, services
 from twistedkv.console.actions.latest import SHOWN, read_latest
 from twistedkv.console.actions.table import Action
 from twistedkv.console.sessions import Session
@@ -45,6 +45,14 @@ class LatestTests(MemoryClusterCase):
         self.assertEqual(self.latest(after="21"), newest[:1])
         self.run_now(self.session.channel.unary(methods.COMPACT, pb.CompactionRequest(revision=20)))
         self.assertEqual(self.latest(), newest)
+
+    def test_large_deletion(self) -> None:
+        """Although only the ends of a large revision are looked at, all of its keys are counted and covered."""
+        self.patch(latest, "SAMPLED", 2)
+        for name in ("a/x/1", "a/x/2", "a/x/3", "a/x/4", "a/x/5", "a/x/6", "a/y"):
+            self.put(name)
+        self.delete(b"a/", b"a0")
+        self.assertEqual(self.latest()[:2], [(b"a/", "deleted", 7), (b"a/y", "created", 1)])
 
     def test_services(self) -> None:
         """What came and went is found behind many other changes. The number of keys that are read is limited."""

@@ -1,11 +1,12 @@
-"""What has changed lately, at a cost that does not grow with the number of keys or revisions."""
+"""What has changed lately, at a cost that does not grow with the number of keys or revisions in the cluster."""
 
 from __future__ import annotations
 
-from collections import deque
-from collections.abc import Mapping, Sequence
-from itertools import groupby, takewhile
-from typing import Any, Final
+from bisect import bisect_right
+from collections import Counter, deque
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import takewhile
+from typing import Any, Final, NamedTuple
 
 from twisted.internet.task import LoopingCall
 
@@ -27,6 +28,15 @@ _WIDENING_S: Final = 1.0  # after this time, no larger window is begun
 _TIMEOUT_S: Final = 5.0
 _PROGRESS_INTERVAL_S: Final = 0.05  # the server ignores requests while the watch is catching up
 _LISTED: Final = 3  # keys; if a revision changes more of them in the same way, they get one line together
+SAMPLED: Final = 500  # events at each end of a revision; to look at a million would stall a member
+
+
+class Revision(NamedTuple):
+    """The events of a revision, but for the number of ``omitted`` ones in the middle."""
+
+    number: int
+    events: Sequence[Event]
+    omitted: int
 
 
 class _TooSlowError(KVError):
@@ -39,17 +49,20 @@ async def read_latest(session: Session, parameters: Mapping[str, Any]) -> object
     A change with a ``count`` above 1 stands for that many keys, and is named after the level that contains them.
     """
     ranges = await readable_ranges(session)
-    now, events = await latest_events(session.channel, ranges, number_of(parameters, "after", 0), SHOWN)
-    times = await known_times(session.channel, {each.kv.mod_revision for each in events})
+    now, found = await latest_revisions(session.channel, ranges, number_of(parameters, "after", 0), SHOWN)
+    times = await known_times(session.channel, {each.number for each in found})
     alike: dict[tuple[int, str], list[Event]] = {}
-    for each in events:
-        alike.setdefault((each.kv.mod_revision, KeyRevision(each, None, b"").change), []).append(each)
+    omitted = Counter[tuple[int, str]]()  # so many keys are only deleted at once
+    for each in found:
+        omitted[each.number, "deleted"] += each.omitted
+        for event in each.events:
+            alike.setdefault((each.number, KeyRevision(event, None, b"").change), []).append(event)
     changes = []
     for (revision, change), some in alike.items():
         known = {"revision": str(revision), "change": change}
         time = times[revision].timestamp() if revision in times else 0
         if len(some) > _LISTED:
-            lines = [(_common_level([each.kv.key for each in some]), len(some), b"")]
+            lines = [(_common_level([each.kv.key for each in some]), len(some) + omitted[revision, change], b"")]
         else:
             lines = [(each.kv.key, 1, each.kv.value) for each in some]
         changes += [
@@ -66,10 +79,10 @@ def _common_level(keys: Sequence[bytes]) -> bytes:
     return b"".join(name + b"/" for name, _ in takewhile(lambda pair: pair[0] == pair[1], pairs))
 
 
-async def latest_events(
+async def latest_revisions(
     channel: Channel, ranges: Sequence[tuple[bytes, bytes]], after: int, wanted: int, prev_kv: bool = False
-) -> tuple[int, list[Event]]:
-    """The current revision, and the events of the last ``wanted`` revisions that have any in ``ranges``, newest first.
+) -> tuple[int, list[Revision]]:
+    """The current revision, and the last ``wanted`` revisions that have events in ``ranges``, newest first.
 
     Args:
         after: only later revisions are read.
@@ -78,7 +91,7 @@ async def latest_events(
     now = (await channel.unary(methods.RANGE, request)).header.revision
     oldest = after + 1 if 0 < after <= now else 2  # ``after`` is in the future after a restore
     until_s = channel.reactor.seconds() + _WIDENING_S
-    found: list[list[Event]] = []  # by revision
+    found: list[Revision] = []
     end = now
     for window in _WINDOWS:
         start = max(now - window + 1, oldest)
@@ -93,14 +106,13 @@ async def latest_events(
                     raise
                 break  # the newer changes are known
         end = start - 1
-    revisions = sorted({each[0].kv.mod_revision for each in found}, reverse=True)[:wanted]
-    found.sort(key=lambda each: -each[0].kv.mod_revision)
-    return now, [event for each in found if each[0].kv.mod_revision in revisions for event in each]
+    numbers = sorted({each.number for each in found})[-wanted:]
+    return now, sorted((each for each in found if each.number in numbers), key=lambda each: -each.number)
 
 
-async def _replay(channel: Channel, request: pb.WatchCreateRequest, end: int, wanted: int) -> Sequence[list[Event]]:
-    """The events of a watch up to the revision ``end``: a list for each of the last ``wanted`` revisions."""
-    found: deque[list[Event]] = deque(maxlen=wanted)
+async def _replay(channel: Channel, request: pb.WatchCreateRequest, end: int, wanted: int) -> Sequence[Revision]:
+    """The last ``wanted`` revisions of a watch up to the revision ``end``."""
+    found: deque[Revision] = deque(maxlen=wanted)
     if request.start_revision > end:
         return found
     watcher = Watcher(channel, request)
@@ -111,8 +123,7 @@ async def _replay(channel: Channel, request: pb.WatchCreateRequest, end: int, wa
         async for response in watcher:
             if response.canceled:
                 raise cancel_error(response)
-            revisions = groupby(response.events, lambda each: each.kv.mod_revision)
-            found.extend(list(events) for revision, events in revisions if revision <= end)
+            found.extend(each for each in _revisions_in(response.events) if each.number <= end)
             if watcher.next_revision > end:
                 return found
             if response.created:
@@ -127,3 +138,14 @@ async def _replay(channel: Channel, request: pb.WatchCreateRequest, end: int, wa
             timeout.cancel()
         watcher.cancel()
     return await _replay(channel, request, end, wanted)
+
+
+def _revisions_in(events: Sequence[Event]) -> Iterator[Revision]:
+    first = 0
+    while first < len(events):
+        number = events[first].kv.mod_revision
+        end = bisect_right(events, number, first, key=lambda each: each.kv.mod_revision)
+        omitted = max(end - first - 2 * SAMPLED, 0)
+        middle = min(first + SAMPLED, end)
+        yield Revision(number, [*events[first:middle], *events[middle + omitted : end]], omitted)
+        first = end

@@ -11,7 +11,7 @@ from twistedkv.client.kv.instances import SERVICES, Instance
 from twistedkv.client.kv.rangereader import RangeReader
 from twistedkv.client.kv.times import known_times
 from twistedkv.client.transport.channel import Channel
-from twistedkv.console.actions.latest import latest_events
+from twistedkv.console.actions.latest import latest_revisions
 from twistedkv.console.encoding import base64_of, number_of
 from twistedkv.console.permissions import readable_ranges, split_into_prefixes
 from twistedkv.console.sessions import Session
@@ -52,10 +52,11 @@ async def read_service_changes(session: Session, parameters: Mapping[str, Any]) 
     if not ranges:
         return {"revision": "0", "changes": []}
     after = number_of(parameters, "after", 0)
-    now, events = await latest_events(session.channel, ranges, after, _CHANGES, prev_kv=True)
-    times = await known_times(session.channel, {each.kv.mod_revision for each in events[:_CHANGES]})
+    now, found = await latest_revisions(session.channel, ranges, after, _CHANGES, prev_kv=True)
+    events = [event for each in found for event in each.events][:_CHANGES]
+    times = await known_times(session.channel, {each.kv.mod_revision for each in events})
     changes = []
-    for event in events[:_CHANGES]:
+    for event in events:
         is_gone, revision = event.type == Event.DELETE, event.kv.mod_revision
         with suppress(ValueError):  # it was no instance
             each = Instance.parse(event.kv.key, event.prev_kv.value if is_gone else event.kv.value)
