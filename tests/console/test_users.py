@@ -189,10 +189,11 @@ class AccessTests(UsersCase):
         page = self.open_page(f"{self.start_console('--user', f'alice:{PASSWORD}')}#/keys/a/1")
         buttons = page.locator("main .toolbar > button")
         changes = ["Edit", "Copy to…", "Rename", "Delete"]
+        tools = ["New key here", "Compare", "Export", "Import"]
         expect(buttons).to_have_text(["New key", *changes])
         for path, expected in (
-            ("a/", ["New key here", "Copy to…"]),
-            ("b/", ["Copy to…"]),
+            ("a/", ["Copy to…", *tools]),
+            ("b/", ["Copy to…", "Compare", "Export"]),
             ("a/2", ["Create"]),
             ("a/4", []),
             ("a/5", ["Copy to…"]),
@@ -214,7 +215,7 @@ class AccessTests(UsersCase):
         self.return_to(page)
         expect(buttons).to_have_text(["New key", *changes])
         page.evaluate("location.hash = '#/keys/a/'")
-        expect(buttons).to_have_text(["New key", "New key here", *changes[1:]])
+        expect(buttons).to_have_text(["New key", *changes[1:], *tools])
 
     def test_certificate(self) -> None:
         """A user without a password is known by the name in the client's certificate."""
