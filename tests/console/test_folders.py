@@ -151,7 +151,7 @@ class TimeTests(FolderCase):
         pairs = {f"f/{number}": "1" for number in range(300)}
         self.open_folder("f/", pairs)
         held = []
-        self.page.route("**/copy", lambda route: held.append(route))
+        self.page.route("**/copy", lambda route, _: held.append(route))
         self.press("Rename")
         self.confirm("Rename", name="g/")
         with self.page.expect_response("**/stop"):
@@ -188,7 +188,7 @@ class TransferTests(FolderCase):
         expect(self.page.locator("main")).not_to_contain_text("hunter2")
 
     def test_export_and_import(self):
-        """An export is imported under another prefix after a preview, and that can be undone."""
+        """An export is JSON or YAML. It is imported under another prefix after a preview, and that can be undone."""
         pairs = {"a/1": MARKUP, "a/2": "ü", "b/2": "other"}
         self.open_folder("a/", pairs)
         self.press("Export")
@@ -199,6 +199,12 @@ class TransferTests(FolderCase):
         self.assertEqual(
             json.loads(Path(path).read_text()), [{"key": key, "value": pairs[key]} for key in ("a/1", "a/2")]
         )
+        self.press("Export")
+        self.dialog().get_by_label("YAML").check()
+        with self.page.expect_download() as download:
+            self.confirm("Download")
+        path = download.value.path()
+        self.assertRaises(ValueError, json.loads, Path(path).read_text())
         self.press("Import")
         self.dialog().get_by_label("File").set_input_files(path)
         expect(self.dialog()).to_contain_text("2 unchanged")

@@ -78,6 +78,12 @@ class FolderTests(MemoryClusterCase):
             self.assertEqual([f"a/{b64decode(row['name']).decode()}" for row in table["rows"]], expected[:50], query)
             self.assertEqual(table["count"], len(expected))
 
+    def test_first_rows_are_cheap(self):
+        """In the order of names, a table counts all keys, but does not go through them, which would show progress."""
+        self.write({f"a/{number}": "" for number in range(2500)})
+        (table,) = self.lines(read_table, prefix="a/", limit=100, order="name", isDescending=False)
+        self.assertEqual((len(table["rows"]), table["count"]), (100, 2500))
+
     def test_differences_first(self):
         """Beside its past, the keys that differ come first, and are counted beyond the limit."""
         past = self.write({"a/1": "same", "a/2": "old", "a/3": "old"})
