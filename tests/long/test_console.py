@@ -185,11 +185,14 @@ class SizeTests(SharedServerCase):
         expect(dialog.get_by_role("status")).to_contain_text("of 5,000 keys")
         self.server.pause()
         self.addCleanup(self.server.resume)
-        with self.page.expect_event("requestfailed"):
+        with self.page.expect_response("**/stop"):
             dialog.get_by_role("button", name="Cancel").click()
-        expect(self.page.get_by_text(re.compile("Stopped. Copied .* of 5,000 keys"))).to_be_visible()
         self.server.resume()
-        self.assertLess(self.call(RangeRequest(key=b"b/", range_end=b"b0")).count, 5000)
+        notice = self.page.get_by_text(re.compile("Stopped. Copied .* of 5,000 keys"))
+        expect(notice).to_be_visible()
+        count = self.call(RangeRequest(key=b"b/", range_end=b"b0")).count
+        self.assertLess(count, 5000)
+        expect(notice).to_contain_text(f"Copied {count:,} of")
 
     def test_many_tabs(self) -> None:
         """Hidden tabs need no connection, because a browser has only six for all of them. They miss no change."""

@@ -63,7 +63,10 @@ export function putIfUnchanged(name, value, revision, text) {
  */
 export async function carryOut(name, parameters, verb, report, signal) {
   const job = Math.floor(Math.random() * Number.MAX_SAFE_INTEGER);
-  const stop = () => ask("stop", { job }).catch((failure) => notify(`Could not stop: ${messageOf(failure)}`));
+  const stop = () => {
+    notify("Stopping…"); // which takes long while the cluster does not answer
+    ask("stop", { job }).catch((failure) => notify(`Could not stop: ${messageOf(failure)}`));
+  };
   signal.addEventListener("abort", stop);
   /** @type {AsyncIterable<server.Progress | server.Plan>} */
   const stream = follow(name, { ...parameters, job });
