@@ -18,6 +18,7 @@ VIEWS: Final = {  # and a text that is there when the view is complete
     "keys": "config/",
     "keys/config/a-long-name/that-needs-more-than-one-line/on-a-narrow-screen": "8080",
     "keys/config/": "narrow-screen",
+    "keys/config/?1": "created since",
     "changes": "created",
     "services": "service register",
     "cluster": "Raft index",

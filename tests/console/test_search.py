@@ -27,7 +27,7 @@ class SearchTests(SharedServerCase):
         expect(rows).to_have_count(2)
         expect(marks).to_have_text(["DB-7.internal"])
         self.assertNotIn("hunter2", self.page.content())
-        self.page.get_by_role("button", name="Show the value").press("Enter")
+        self.page.get_by_role("tree").get_by_role("button", name="Show the value").press("Enter")
         expect(rows.first).to_contain_text("hunter2@db-7.internal")
         expect(rows.first).to_be_focused()
         self.search("<IMG ärzte db-")
