@@ -91,7 +91,7 @@ export function Sides({ prefix, otherPrefix, otherRevision, filter, rights, onRe
     ${
       differs &&
       opened === name &&
-      html`<tr class="lines"><td colspan="4">
+      html`<tr key="lines" class="lines"><td colspan="4">
         <${Lines} key=${table.input} name=${name} left=${left} right=${right} ...${sides} titles=${titles} />
       </td></tr>`
     }`;
@@ -106,7 +106,7 @@ export function Sides({ prefix, otherPrefix, otherRevision, filter, rights, onRe
         <th scope="col">Key</th>${titles.map((title) => html`<th scope="col">${title}</th>`)}
         <th scope="col" class="state">Difference</th>
       </tr></thead>
-      <tbody>${table.rows.map(line)}</tbody>
+      <tbody>${table.rows.flatMap(line)}</tbody>
     </table>
     ${below}
     <div class="table-bar">
