@@ -86,8 +86,8 @@ export function Table({ prefix, filter, rights }) {
     }`;
 }
 
-/** @param {Event} event */
-const isField = (event) => event.target instanceof HTMLInputElement;
+/** Not while Enter only ends a word in an input method, which has the code 229. @param {KeyboardEvent} event */
+const isField = (event) => event.target instanceof HTMLInputElement && event.keyCode !== 229;
 
 /**
  * @param {{name: string, link: Markup, cell: server.Cell, time?: number, mayChange: boolean}} properties
