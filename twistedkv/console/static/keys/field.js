@@ -109,7 +109,7 @@ export function Field({ label, kind, start, problem, onInput }) {
         search({ top: true }), // the browser's own search misses the lines that are out of view
         keymap.of([...standardKeymap, ...historyKeymap, ...searchKeymap]), // without Tab, which leaves the field
         EditorView.lineWrapping,
-        EditorView.contentAttributes.of({ "aria-label": label }),
+        EditorView.contentAttributes.of({ "aria-label": label, tabindex: "0" }),
         EditorView.domEventHandlers({ beforeinput: typeOver }),
         EditorView.updateListener.of(({ docChanged, state }) => docChanged && report.current(state.doc.toString())),
         MISTAKE,
