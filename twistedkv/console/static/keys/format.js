@@ -96,7 +96,7 @@ export async function problemOf(kind, text) {
   const offset = (await import("./syntax.js")).jsonMistake(text);
   if (offset === undefined) return { text: error };
   return {
-    text: error.replace(/( in JSON)? at (position|line) \d.*/, ""),
+    text: error.replace(/^JSON.parse( error)?: |( in JSON)? at (position|line) \d.*/gi, ""),
     line: text.slice(0, offset).split("\n").length,
   };
 }
