@@ -189,5 +189,6 @@ class TransferTests(KeyPageCase):
             self.confirm("Cancel")
             self.press("Show the value")
             expect(self.page.locator(".value")).to_have_text("hunter2")
+            expect(self.page.locator(".value")).to_be_focused()
             self.row("user").click()
             expect(self.page.locator(".value")).to_have_text("anna")

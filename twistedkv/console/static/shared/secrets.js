@@ -1,7 +1,7 @@
 // Keeps values that may be secrets off the screen until they are asked for. This is no access control.
-import { useState } from "preact/hooks";
+import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { keyLabel } from "./bytes.js";
-import { html } from "./html.js";
+import { focusOn, html } from "./html.js";
 import { icon } from "./icons.js";
 
 const SECRET = /passw(or)?d|passphrase|secret|credential|(api|access|private|signing|encryption)[-_. ]?key|\.key$/i;
@@ -19,7 +19,14 @@ export function looksSecret(name) {
  */
 export function Secret({ name, children }) {
   const [shown, setShown] = useState("");
+  const place = useRef(/** @type {Element | null} */ (null)); // of the button, which has the focus when it goes
+  useLayoutEffect(() => focusOn(place.current?.querySelector("[type=text], [tabindex], a")), [shown]);
+  /** @param {EventAt<HTMLElement>} event */
+  const show = (event) => {
+    place.current = event.currentTarget.parentElement;
+    setShown(name);
+  };
   if (shown === name || !looksSecret(name)) return children;
   return html`<button type="button" class="secret" aria-label="Show the value of ${keyLabel(name)}"
-    onClick=${() => setShown(name)}>${icon("eye")}••••••••</button>`;
+    onClick=${show}>${icon("eye")}••••••••</button>`;
 }
