@@ -115,6 +115,23 @@ class TimeTests(FolderCase):
         expect(self.page.get_by_text("deleted since")).to_have_count(5)
         expect(self.page.get_by_role("slider")).to_have_attribute("aria-valuetext", re.compile(r"\d:\d\d"))
 
+    def test_deleted_lately(self):
+        """A folder that was deleted many changes ago is found among the deletions, where ended leases are left out."""
+        self.open_with({f"{MARKUP}/{number}": "1" for number in range(5)})
+        self.call(pb.DeleteRangeRequest(key=b"<", range_end=b"="))
+        for number in range(120):
+            lease = self.call(pb.LeaseGrantRequest(TTL=100)).ID
+            self.call(pb.PutRequest(key=b"lock/%d" % number, lease=lease), pb.LeaseRevokeRequest(ID=lease))
+        self.page.get_by_role("link", name="Go back in time").click()
+        deleted = self.page.get_by_role("group", name="Go back in time").get_by_role("link")
+        expect(deleted).to_have_text([f"{MARKUP}/, 5 keys"])
+        deleted.click()
+        self.press("Revert all 5")
+        expect(self.dialog()).to_contain_text("5 created")
+        self.confirm("Revert")
+        expect(self.dialog()).to_have_count(0)
+        self.assertEqual(len(self.data()), 5)
+
     def test_revert_chosen_keys(self):
         """Only the chosen keys are reverted. A time before the history shows the oldest revision."""
         self.put_all({"f/a": "old", "f/b": "old"})

@@ -12,6 +12,14 @@ from twistedkv.pb.rpc_pb2 import (
 
 
 class TreeTests(SharedServerCase):
+    def test_open_levels_after_a_list(self) -> None:
+        """Levels that were open have their keys again when the tree returns."""
+        self.open_with({"a/b": "1"})
+        self.row("a/").click()
+        for choice, row in (("List", "a/b"), ("Tree", "b")):
+            self.page.get_by_role("button", name=choice, exact=True).click()
+            expect(self.row(row)).to_be_visible()
+
     def test_levels(self) -> None:
         """Levels open by a click, show what is below them, and a key shows its value, which is never taken as HTML.
 

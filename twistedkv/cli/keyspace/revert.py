@@ -28,6 +28,7 @@ from twistedkv.keyspace.comparing import differences
 from twistedkv.keyspace.reverting import Reversal
 
 _NO_KEY: Final = "The key does not exist, and did not exist then. To revert all keys that start with it, add --prefix."
+_NO_PREFIX: Final = "Nothing to revert: no key starts with this prefix, and none did then."
 _EMPTY_STORE: Final = 1  # the revision before the first change
 _AGAIN: Final = "run the command again to see what would change now"
 
@@ -78,8 +79,8 @@ async def revert(channel: Channel, key: str, prefix: bool, to: str, yes: bool, w
         text = f"Skipped {key_count(reversal.skipped)} whose lease has ended. {LEASE_ADVICE.format(verb='restore')}"
         click.echo(text, err=True)
     if not reversal.count:
-        is_missing = not (prefix or now.count or then.count)
-        click.echo(_NO_KEY if is_missing else "Nothing to revert.")
+        missing = _NO_PREFIX if prefix else _NO_KEY
+        click.echo("Nothing to revert." if now.count or then.count else missing)
         return status
     transactions = await reversal.plan()
     if not yes:

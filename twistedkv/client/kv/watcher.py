@@ -185,7 +185,8 @@ class Watcher:
             self._has_warned, self._last_reason = True, reason
         self._pause_s = min(2 * self._pause_s or _FIRST_PAUSE_S, _LONGEST_PAUSE_S)
         if reason != self._last_reason:
-            _log.info("resuming the watch of {key!r}: {reason}", key=self._request.key, reason=reason)
+            key = self._request.key.decode(errors="backslashreplace")
+            _log.info("resuming the watch of {key!r}: {reason}", key=key, reason=reason)
             self._last_reason = reason
 
     def _receive(self, response: WatchResponse) -> WatchResponse | None:

@@ -15,15 +15,17 @@ from twistedkv.client.kv.history import KeyRevision
 from twistedkv.client.kv.times import known_times
 from twistedkv.client.kv.watcher import Watcher, cancel_error
 from twistedkv.client.transport.channel import Channel
-from twistedkv.console.encoding import base64_of, number_of, preview_of
+from twistedkv.console.encoding import base64_of, bytes_of, number_of, preview_of
 from twistedkv.console.permissions import readable_ranges
 from twistedkv.console.sessions import Session
 from twistedkv.errors import Code, CompactedError, KVError
 from twistedkv.pb import rpc_pb2 as pb
+from twistedkv.pb.keys import prefix_range
 from twistedkv.pb.kv_pb2 import Event
 
 SHOWN: Final = 10  # revisions
 _WINDOWS: Final = (SHOWN, 100, 1000, 10_000)  # how many revisions are read, until enough of them matter
+_FARTHER: Final = (30_000, 100_000, 300_000, 1_000_000)  # if the server filters the events
 _WIDENING_S: Final = 1.0  # after this time, no larger window is begun
 _TIMEOUT_S: Final = 5.0
 _PROGRESS_INTERVAL_S: Final = 0.05  # the server ignores requests while the watch is catching up
@@ -47,9 +49,13 @@ async def read_latest(session: Session, parameters: Mapping[str, Any]) -> object
     """The latest changes ``after`` a revision that the user may read, newest first, and the current ``revision``.
 
     A change with a ``count`` above 1 stands for that many keys, and is named after the level that contains them.
+
+    Args:
+        parameters: with ``deletedIn``, a prefix, only the deletions there of keys without a lease are returned.
     """
-    ranges = await readable_ranges(session)
-    now, found = await latest_revisions(session.channel, ranges, number_of(parameters, "after", 0), SHOWN)
+    after, only_lost = number_of(parameters, "after", 0), "deletedIn" in parameters
+    ranges = [prefix_range(bytes_of(parameters, "deletedIn"))] if only_lost else await readable_ranges(session)
+    now, found = await latest_revisions(session.channel, ranges, after, SHOWN, prev_kv=only_lost, only_lost=only_lost)
     times = await known_times(session.channel, {each.number for each in found})
     alike: dict[tuple[int, str], list[Event]] = {}
     omitted = Counter[tuple[int, str]]()  # so many keys are only deleted at once
@@ -80,12 +86,19 @@ def _common_level(keys: Sequence[bytes]) -> bytes:
 
 
 async def latest_revisions(
-    channel: Channel, ranges: Sequence[tuple[bytes, bytes]], after: int, wanted: int, prev_kv: bool = False
+    channel: Channel,
+    ranges: Sequence[tuple[bytes, bytes]],
+    after: int,
+    wanted: int,
+    *,
+    prev_kv: bool,
+    only_lost: bool = False,
 ) -> tuple[int, list[Revision]]:
     """The current revision, and the last ``wanted`` revisions that have events in ``ranges``, newest first.
 
     Args:
         after: only later revisions are read.
+        only_lost: skip all but deletions of keys without a lease, and look further back. Needs ``prev_kv``.
     """
     request = pb.RangeRequest(key=ranges[0][0], keys_only=True)  # of one key, because etcd visits all keys of a range
     now = (await channel.unary(methods.RANGE, request)).header.revision
@@ -93,12 +106,14 @@ async def latest_revisions(
     until_s = channel.reactor.seconds() + _WIDENING_S
     found: list[Revision] = []
     end = now
-    for window in _WINDOWS:
+    for window in (*_WINDOWS, *(_FARTHER if only_lost else ())):
         start = max(now - window + 1, oldest)
         if start > end or len(found) >= wanted or channel.reactor.seconds() > until_s:
             break
         for key, range_end in ranges:
             watch = pb.WatchCreateRequest(key=key, range_end=range_end, start_revision=start, prev_kv=prev_kv)
+            if only_lost:
+                watch.filters.append(pb.WatchCreateRequest.NOPUT)
             try:
                 found += await _replay(channel, watch, end, wanted)
             except _TooSlowError:
@@ -123,7 +138,9 @@ async def _replay(channel: Channel, request: pb.WatchCreateRequest, end: int, wa
         async for response in watcher:
             if response.canceled:
                 raise cancel_error(response)
-            found.extend(each for each in _revisions_in(response.events) if each.number <= end)
+            for each in _revisions_in(response.events):
+                if each.number <= end and not (request.filters and all(one.prev_kv.lease for one in each.events)):
+                    found.append(each)
             if watcher.next_revision > end:
                 return found
             if response.created:

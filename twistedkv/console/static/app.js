@@ -107,6 +107,7 @@ function App({ session }) {
       <a class="brand" href="#/"><img src="icon.svg" alt="" width="24" height="24" /><span>twistedkv</span></a>
       <nav aria-label="Views">${tabs}</nav>
       <span class="server" title=${servers}>${session.name || servers}</span>
+      ${session.isReadOnly && html`<span class="badge">read-only</span>`}
       <${HealthBadge} />
       ${session.hasPassword && headerButton("leave", `Sign out ${session.user}`, signOut, session.user)}
       ${headerButton("moon", "Switch between light and dark", switchTheme)}

@@ -67,7 +67,7 @@ export function Plan({ read, inputs, onPlan, skipped }) {
       )}
     </p>
     ${state.changes.length > 0 && html`<${ChangeList} changes=${state.changes} />`}
-    ${hidden > 0 && html`<p class="muted">… and ${countLabel(hidden, "more key")}.</p>`}
+    ${hidden > 0 && html`<p class="muted">The list has only the first ${countLabel(state.changes.length, "key")}.</p>`}
     ${state.skipped > 0 && html`<p>Leaves out ${countLabel(state.skipped, "key")} ${skipped}.</p>`}
     ${
       state.transactions > 1 &&

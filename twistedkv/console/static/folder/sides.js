@@ -13,7 +13,7 @@ import { looksSecret, Secret } from "../shared/secrets.js";
 import { checked, Plan } from "./preview.js";
 import { joined, nameLink, shortValue, textOf, useTable } from "./rows.js";
 
-const SHORT = 40; // characters that fit into a cell; longer values can be compared line by line
+const SHORT = 24; // characters that fit into a cell; longer values can be compared line by line
 
 /**
  * @param {object} properties

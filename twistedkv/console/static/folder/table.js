@@ -158,8 +158,8 @@ async function review(names) {
     content: html`
       ${
         outdated.length > 0 &&
-        html`<p class="error" role="alert">Since you began, somebody else has changed ${outdated.join(", ")}. The
-          values on the left are the new ones, which you would overwrite.</p>`
+        html`<p class="error" role="alert">Since you began, somebody else has changed ${outdated.join(", ")}. “Now”
+          shows the new values, which you would overwrite.</p>`
       }
       <${ChangeList} changes=${changes} />
       <p class="muted">All are saved together, in one transaction.</p>`,

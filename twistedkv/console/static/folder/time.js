@@ -1,14 +1,17 @@
 // Chooses a moment in the history of the cluster. With etcd, which records no times, there are only revisions.
 import { useEffect, useState } from "preact/hooks";
 import { subscribe } from "../changes/feed.js";
+import { when } from "../overview/live.js";
 import { ask } from "../server/api.js";
 import { messageOf } from "../server/request.js";
 import { useAnswer } from "../shared/answers.js";
+import { addressOf, keyLabel } from "../shared/bytes.js";
 import { html, withValue } from "../shared/html.js";
 import { icon } from "../shared/icons.js";
-import { clockLabel, durationLabel } from "../shared/labels.js";
+import { clockLabel, countLabel, durationLabel } from "../shared/labels.js";
 
 const REFRESH_MS = 1000; // of the slider's ends, while keys change
+const EMPTY_STORE = 1; // the revision before the first change
 const JUMPS = Object.entries({ "5 min ago": 300, "1 hour ago": 3600, "1 day ago": 86_400 });
 
 /** @param {{prefix: string, revision: number, onChange: (revision: number) => void}} properties 0 is now */
@@ -20,6 +23,8 @@ export function Slider({ prefix, revision, onChange }) {
     [revision, line?.hasTimes],
   );
   const [error, setError] = useState("");
+  const [showsDeleted, setShowsDeleted] = useState(!prefix);
+  const toggle = (/** @type {EventAt<HTMLDetailsElement>} */ event) => setShowsDeleted(event.currentTarget.open);
   const isPast = revision > 0;
   useEffect(() => {
     if (isPast) return undefined; // the scale must not move under the user's hand
@@ -39,7 +44,10 @@ export function Slider({ prefix, revision, onChange }) {
   const jump = async (seconds) => {
     try {
       setError("");
-      if (seconds) onChange(await ask("revision-at", { time: Math.floor(seconds) }));
+      if (!seconds) return;
+      const found = await ask("revision-at", { time: Math.floor(seconds) });
+      if (found > EMPTY_STORE) onChange(found);
+      else setError("There were no keys yet at that time. Move the slider, or look at what was deleted lately.");
     } catch (failure) {
       setError(messageOf(failure));
     }
@@ -73,6 +81,36 @@ export function Slider({ prefix, revision, onChange }) {
       }
       <button disabled=${!isPast} onClick=${() => onChange(0)}>Now</button>
     </div>
+    <details open=${showsDeleted} onToggle=${toggle}>
+      <summary>Deleted lately</summary>
+      ${showsDeleted && html`<${Deleted} prefix=${prefix} onChange=${onChange} />`}
+    </details>
     ${error && html`<p class="error" role="alert">${error}</p>`}
   </div>`;
+}
+
+/**
+ * The latest deletions in a folder. Each leads to the moment before it.
+ * @param {{prefix: string, onChange: (revision: number) => void}} properties
+ */
+function Deleted({ prefix, onChange }) {
+  const [answer, error] = useAnswer((signal) => ask("latest", { after: "0", deletedIn: prefix }, signal), []);
+  if (!answer?.changes.length) {
+    const text = answer
+      ? "The latest changes have deleted nothing here but keys with a lease."
+      : "Reading the history…";
+    return html`<p class=${error ? "error" : "muted"}>${error || text}</p>`;
+  }
+  /** @param {server.LatestChange} deletion */
+  const line = (deletion) => {
+    const { name, count, revision } = deletion;
+    const before = Number(revision) - 1;
+    const label = `${keyLabel(name) || "several folders"}${count > 1 ? `, ${countLabel(count, "key")}` : ""}`;
+    const link =
+      name === prefix
+        ? html`<button onClick=${() => onChange(before)}>${label}</button>`
+        : html`<a class="button" href="${addressOf(name)}${count > 1 ? `?${before}` : ""}">${label}</a>`;
+    return html`<li>${link} ${when(deletion)}</li>`;
+  };
+  return html`<ul>${answer.changes.map(line)}</ul>`;
 }

@@ -113,6 +113,9 @@ export class KeyTree {
     this.searching.abort();
     this.forgetHidden();
     await this.load(prefix);
+    if (this.isFlat || this.words) return;
+    const forgotten = [...this.open].filter((each) => each.startsWith(this.root) && !this.levels.has(each));
+    await Promise.all(forgotten.map((each) => this.load(each)));
   }
 
   /** Stop what is going on in the background. */

@@ -14,7 +14,7 @@ declare namespace server {
     "has-v2-keys": [Empty, boolean];
     health: [Empty, { health: Health; members: string[] }];
     holding: [{ name: string; revision: string }, Start];
-    latest: [{ after: string }, Latest<LatestChange>];
+    latest: [{ after: string; deletedIn?: string }, Latest<LatestChange>];
     leases: [{ ids: string[] }, Lease[]];
     "leases-left": [{ ids: string[] }, Record<string, number | null>];
     level: [{ prefix: string; flat: boolean; after?: string }, Level];
