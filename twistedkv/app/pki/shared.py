@@ -25,7 +25,7 @@ from twistedkv.privatefiles import make_directory, replace_file
 from twistedkv.protocols.tls.certificates import common_name
 from twistedkv.protocols.tls.issued import CA_NAME, is_our_authority
 from twistedkv.storage.backend import BackendError
-from twistedkv.storage.encryption.rewriting import open_authority, seal_authority
+from twistedkv.storage.encryption.authority import open_authority, seal_authority
 from twistedkv.storage.keyring import Keyring
 from twistedkv.storage.sql.log.dialect import LogDialect
 from twistedkv.storage.sql.schema import authority, has_own_table, has_schema

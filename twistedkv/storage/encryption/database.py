@@ -10,7 +10,7 @@ from __future__ import annotations
 import pickle
 import struct
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from functools import cached_property, partial
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final, cast
 
 from twistedkv.storage.backend import (
@@ -27,6 +27,7 @@ from twistedkv.storage.backend import (
 from twistedkv.storage.capabilities import Capabilities
 from twistedkv.storage.columns import NODE
 from twistedkv.storage.copying import batches_of
+from twistedkv.storage.encryption.authority import reseal_authority
 from twistedkv.storage.encryption.scratch import temporary_file
 from twistedkv.storage.keyring import MARK, META_ENCRYPTION, OVERHEAD_BYTES, Keyring, MissingKeyError
 from twistedkv.storage.paging import KeyColumns, Page, scan_page
@@ -34,7 +35,7 @@ from twistedkv.storage.previous import PreviousRow
 from twistedkv.storage.wal.base import WALLocation
 
 if TYPE_CHECKING:
-    from twistedkv.storage.encryption.rewriting import SQLRewriter
+    from twistedkv.storage.sql.backend import SQLBackend
 
 PLAIN: Final = "plain"
 STEP_ROWS: Final = 500
@@ -114,6 +115,7 @@ class EncryptedBackend:
         self.inner = inner
         self.keyring = keyring
         self.needed = [PLAIN]
+        self._sql: SQLBackend | None = inner if hasattr(inner, "overwrite") else None
         self._end = "", 0  # a key, and the row after which all have it; otherwise writes could outrun a change
         self._began_empty = False  # then no row is plain
         location = Capabilities.of(inner).wal_location
@@ -205,28 +207,22 @@ class EncryptedBackend:
         rows, has_more = scan_page(self.inner, done + 1, self._end[1], STEP_ROWS, STEP_BYTES)
         batch.rows = self._open_rows(row for row in rows if not (row.tombstone or self.keyring.is_current(row.value)))
         batch.records[_PROGRESS] = b"%d" % (rows[-1].revision if rows else max(done, 0))
-        self._sql.rewrite(self._seal(batch))
+        self._sql.overwrite(self._seal(batch))
         return not has_more
 
     def erase_some(self) -> bool:
         """Take a step to remove from the files what was overwritten or deleted. Returns whether that is complete."""
-        return self._sql.erase_some(self.keyring) if self._sql else bool(self.inner.defragment())
+        return self._sql.erase(partial(reseal_authority, self.keyring)) if self._sql else bool(self.inner.defragment())
 
     def forget_former_keys(self) -> None:
         """Record durably that only the current key is needed. Call :meth:`rewrite_some` right before."""
         marks = Batch(records=_marks([self.keyring.current]))
         if self._sql:
-            self._sql.rewrite(marks)  # if a server loses the steps, it must lose this, too
+            self._sql.overwrite(marks)  # if a server loses the steps, it must lose this, too
         else:
             self.inner.write(marks)
         self.inner.sync()
         self.needed = [self.keyring.current]
-
-    @cached_property
-    def _sql(self) -> SQLRewriter | None:
-        from twistedkv.storage.encryption.rewriting import SQLRewriter  # imports SQLAlchemy
-
-        return SQLRewriter.of(self.inner)
 
     def _rewrite_all(self) -> None:
         """Other backends cannot overwrite a row. They cannot be read while they are replaced, hence the file."""

@@ -10,7 +10,7 @@ the tables has to be checked first: see :meth:`SQLBackend._connect`.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import cache, cached_property
 from itertools import chain, starmap
@@ -28,8 +28,10 @@ from sqlalchemy import (
     delete,
     func,
     insert,
+    inspect,
     make_url,
     select,
+    update,
 )
 from sqlalchemy.exc import ArgumentError, SQLAlchemyError
 
@@ -70,10 +72,12 @@ from twistedkv.storage.sql.reader import SQLReader
 from twistedkv.storage.sql.rows import RowPages
 from twistedkv.storage.sql.schema import (
     STATE,
+    authority,
     bring_up_to_date,
     buckets,
     index_rows,
     key_revisions,
+    raft_log,
     revision_times,
     revisions,
 )
@@ -331,6 +335,34 @@ class SQLBackend:
     def defragment(self) -> bool:
         with self._connected() as connection:
             return self._dialect.defragment(connection)
+
+    @property
+    def newest(self) -> int:
+        """The packed revision of the last row."""
+        return self._newest
+
+    def overwrite(self, batch: Batch) -> None:
+        """Write records, and rows that exist already, in one transaction. If a server loses it, it is not repeated."""
+        entry, dialect = key_revisions.c, self._dialect
+        is_chosen = revisions.c.revision.in_([row.revision for row in batch.rows])
+        with self._connected() as connection, self._transaction(connection):
+            connection.execute(delete(revisions).where(is_chosen))
+            self._write_batch(connection, batch)
+            indexed = [{"name": row.key, "at": row.revision} for row in batch.rows if row.revision <= self._indexed]
+            if indexed:
+                same = dialect.equal(entry.key, bindparam("name", type_=LargeBinary))
+                connection.execute(delete(key_revisions).where(same, entry.revision == bindparam("at")), indexed)
+                connection.execute(index_rows(dialect, is_chosen), {"after": 0, "last": self._indexed})
+
+    def erase(self, convert: Callable[[bytes], bytes]) -> bool:
+        """Convert the stored key of the CA, if there is one, and take a step of :meth:`Dialect.erase`."""
+        with self._connected() as connection:
+            with self._transaction(connection):
+                tables = [each.name for each in (raft_log, authority) if inspect(connection).has_table(each.name)]
+                stored = connection.scalar(select(authority.c.key)) if authority.name in tables else None
+                if stored is not None and (converted := convert(stored)) != stored:
+                    connection.execute(update(authority).where(authority.c.key == stored).values(key=converted))
+            return self._dialect.erase(connection, tables)
 
     def quick_check(self) -> None:
         """Compare the newest rows with their entries. A read by key cannot verify an entry that it does not find."""

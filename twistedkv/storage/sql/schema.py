@@ -112,13 +112,13 @@ def row_columns(version: int) -> list[ColumnElement[Any]]:
     return [*revisions.c[:-1], revisions.c.checksum if version >= 6 else cast(null(), BigInteger).label("checksum")]
 
 
-def index_rows(dialect: Dialect) -> Insert:
+def index_rows(dialect: Dialect, *conditions: ColumnElement[bool]) -> Insert:
     """The statement that adds the entries of the rows after the parameter ``after``, up to ``last``."""
     key, revision = dialect.indexed(revisions.c.key), revisions.c.revision
     after, last = (bindparam(name, type_=BigInteger) for name in ("after", "last"))
     entries = entries_of_rows.with_only_columns(key, *entries_of_rows.selected_columns[1:])
     # In key order, so that all new entries of an index page are written together.
-    ordered = entries.where(revision > after, revision <= last).order_by(key, revision)
+    ordered = entries.where(revision > after, revision <= last, *conditions).order_by(key, revision)
     return insert(key_revisions).from_select(key_revisions.c.keys(), ordered)
 
 

@@ -138,7 +138,7 @@ class EncryptedTests(SynchronousTestCase):
         (row,), root = self.open().rows([pack(2)]), self.backend.records(Bucket.AUTH_USERS)[b"root"]
         backend = self.open(OLD)
         for forged in (row._replace(key=b"other"), row._replace(revision=pack(3)), row._replace(lease=1), ROWS[0]):
-            backend._sql.rewrite(Batch([forged], {(Bucket.AUTH_USERS, b"guest"): root}))
+            backend.inner.overwrite(Batch([forged], {(Bucket.AUTH_USERS, b"guest"): root}))
             self.assertRaises(DamagedError, backend.rows, [forged.revision])
         self.assertRaises(DamagedError, backend.records, Bucket.AUTH_USERS)
 
