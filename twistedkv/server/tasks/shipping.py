@@ -174,6 +174,10 @@ class Shipper(PeriodicTask, Collector):
                 await propose_level(self._applier, self._requests.proposer, series=secrets.token_hex(8))
                 continue
             self._compared = series
+            if pieces and self._batches and (oldest := self._batches[0]).time_ms < 0:
+                # It may be the whole log, of which retention has deleted the beginning. As a piece, it would take the
+                # place of those that have exact times.
+                self._forget(min(pieces[-1].last, oldest.entries[-1].index))
             while self._batches and (chain := covering(pieces, self._batches[0].entries[0].index - 1)):
                 self._forget(chain[-1].last)
             if not (everything or self._is_due()) or not (batches := self._next_piece(pieces)):

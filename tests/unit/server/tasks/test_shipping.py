@@ -260,6 +260,20 @@ class ShippingTests(WiredCase):
         self.assertEqual((self.restored(), len(self.spans())), (self.state(), 1))
         self.assertIn("exact times", self.restore("--at", time).output)
 
+    def test_a_restart_keeps_exact_times(self) -> None:
+        """A log that begins before the oldest piece is not shipped again, which would hide the times of changes."""
+        alone = self.started(1, backup_every="20s", backup_keep="1")
+        for _ in range(4):
+            self.put(1, 11.0)
+        self.run_for(21 - self.clock.seconds() % 20)
+        self.put(1)
+        time, state = self.now(), self.state()
+        self.put(1)
+        self.stop(alone)
+        self.restart(alone)
+        self.put(1, 12.0)
+        self.assertEqual(self.restored("--at", time), state)
+
     def test_a_place_that_hangs(self) -> None:
         """Clients are served, another member ships their changes, and a stop does not wait for long."""
         leader = self.started()
