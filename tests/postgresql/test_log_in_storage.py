@@ -7,6 +7,7 @@ from random import Random
 
 from tests.postgresql.membercase import DisklessProcess, LogInStorageCase
 from tests.support.clients.v3 import GatewayClient
+from tests.support.encryption import OLD, write_keys
 from tests.support.load.crash import CrashTest
 from tests.support.servers.cluster import until
 from tests.support.servers.postgresql import connect
@@ -37,8 +38,9 @@ class LogInStorageTests(LogInStorageCase):
         self.assertFalse((member.directory / "data" / "wal").exists())
 
     def test_healing(self) -> None:
-        """A member fills its damaged tables again from the log in the same database, also with a new data directory."""
-        (member,) = self.start(DisklessProcess, options=self.options())
+        """A member fills its damaged tables again from the log in the same database, also with a new data directory,
+        and although the check of its encryption key reads the damaged row."""
+        (member,) = self.start(DisklessProcess, options=(*self.options(), write_keys(self.directory / "keys", OLD)))
         self.put(member, b"key", b"1000")
         member.stop()
         member.kill9()

@@ -61,8 +61,8 @@ class Fetcher:
         """Wait until a leader has sent what is missing.
 
         Returns:
-            The log to start with. Either the database has a snapshot that the log continues, or the log begins with
-            its first entry, though only in memory.
+            The log to start with. Either the database has a snapshot that the log continues, or it is empty and the
+            log begins with its first entry, though only in memory.
 
         Raises:
             RemovedError: this member is no longer in the cluster.
@@ -94,6 +94,7 @@ class Fetcher:
                     await self.wal_worker.run(wal.append, refill.state, ())
                     recovered = replace(recovered, hard_state=refill.state)
                 peers.send(answers)
+            await self.worker.run(self._empty)
             return replace(recovered, snapshot=SnapshotMeta(), entries=refill.entries + recovered.entries)
         finally:
             await peers.stop()
@@ -102,6 +103,10 @@ class Fetcher:
         """Fill the database in one durable transaction. The start then adapts the WAL, as after any installation."""
         with read_snapshot(path, snapshot, {**marks, META_INSTALLED: b"%d" % snapshot.meta.index}) as batches:
             self.backend.replace(batches)
+        self.backend.sync()
+
+    def _empty(self) -> None:
+        self.backend.replace(())
         self.backend.sync()
 
     def received(self, message: Message) -> None:

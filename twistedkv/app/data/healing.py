@@ -1,14 +1,14 @@
 """Replaces a damaged database. A note in the data directory lets the next start continue after a crash at any step.
 
-1. ``note_damage`` writes the note, with the time. From then on, the database is not opened again.
+1. ``note_damage`` writes the note, with the time. From then on, the database is not read again.
 2. ``discard`` sets the database aside, and then empties the note.
-3. The start fills the new database: from the member's log, or by :mod:`twistedkv.app.data.fetching`.
+3. The start fills the new database: from the member's log, or by :mod:`twistedkv.app.data.fetching`. Tables on a
+   server cannot be set aside, so they stay until the data has arrived, and only then is the note emptied.
 4. ``finish`` deletes the note, when the database is durable and continues the log.
 """
 
 from __future__ import annotations
 
-from contextlib import closing
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final
@@ -45,8 +45,14 @@ def read_note(data_dir: Path) -> str | None:
         return None
 
 
-def discard(config: Config, backend: Backend, wal: Recovered, note: str) -> None:
+def discard(config: Config, backend: Backend, wal: Recovered, note: str) -> bool:
     """Set the closed, damaged database aside, so that an empty one is opened next.
+
+    Args:
+        backend: without encryption, because the check of the keys would read the damaged data.
+
+    Returns:
+        False if it is still there, and open, because it cannot be set aside and may be the last copy of the data.
 
     Raises:
         BackendError: neither the log nor another member has the data. The database is left as it is.
@@ -59,12 +65,20 @@ def discard(config: Config, backend: Backend, wal: Recovered, note: str) -> None
     if set_aside := Capabilities.of(backend).set_aside:
         _log.warn("healing: {reason}; it is kept as {kept}", reason=reason, kept=set_aside(f"damaged-{time}"))
     else:
-        _log.warn("healing: {reason}; emptying the member's tables, without keeping a copy", reason=reason)
-        with closing(backend):
-            backend.open()
-            backend.replace(())
-            backend.sync()
-    replace_file(config.data_dir / NOTE_NAME, b"")
+        _log.warn("healing: {reason}; replacing the member's tables, without keeping a copy", reason=reason)
+        backend.open()
+        if wal.snapshot.index:  # the same statement of an administrator may have damaged every member
+            return False
+        backend.replace(())
+        backend.sync()
+        backend.close()
+    note_discarded(config.data_dir)
+    return True
+
+
+def note_discarded(data_dir: Path) -> None:
+    """Record durably that the damaged data is gone."""
+    replace_file(data_dir / NOTE_NAME, b"")
 
 
 def finish(data_dir: Path) -> None:

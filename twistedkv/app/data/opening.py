@@ -29,7 +29,7 @@ from twistedkv.server.ids import META_CLUSTER, META_HISTORY, META_MEMBER, new_hi
 from twistedkv.server.persistence.worker import StorageWorker
 from twistedkv.server.snapshot.load import load_state
 from twistedkv.state.apply import Loaded
-from twistedkv.storage.backend import BackendError, DamagedError
+from twistedkv.storage.backend import Backend, BackendError, DamagedError
 from twistedkv.storage.capabilities import Capabilities
 from twistedkv.storage.encryption.database import encrypted, with_keyring
 from twistedkv.storage.encryption.sources import keyring_of
@@ -118,7 +118,7 @@ class StorageService(Service):
     async def _open(self) -> None:
         config, preloader = self._config, self._preloader
         keyring = await self.worker.run(keyring_of, config)
-        backend = self._backend = encrypted(self._backend, keyring)
+        backend = encrypted(self._backend, keyring)
         disk = Disk()
         if config.unsafe_no_fsync and config.log_in_storage:
             _log.warn("--unsafe-no-fsync has no effect, because the log is in the database")
@@ -136,12 +136,13 @@ class StorageService(Service):
             # Without this member's log, or with another --storage than before, the data may be somebody else's.
             is_known = (config.log_in_storage and place is location) or recorded_storage(config.data_dir)
             is_own = place and is_known and not former_storage(config.data_dir, config.storage)
-            loaded = await self._load(recovered if is_own else None)
-        if self.is_healing and loaded.applied_meta.index < recovered.snapshot.index:
+            loaded = await self._load(backend, recovered if is_own else None)
+        if loaded is None or (self.is_healing and loaded.applied_meta.index < recovered.snapshot.index):
             _log.warn("healing: the log does not reach back far enough; waiting for the data from the leader")
             tls = self._server_tls, self._client_tls
             fetcher = Fetcher(config, self._reactor, *tls, backend, self.worker, self.wal_worker)
             recovered = await fetcher.fetch(wal, recovered)
+            await self.worker.run(healing.note_discarded, config.data_dir)
             self.remotes = fetcher.remotes
             with self._while_loading():
                 loaded = await self.worker.run(load_state, backend, config)
@@ -193,9 +194,13 @@ class StorageService(Service):
             )
         self.contents = MemberStorage(me, cluster, backend, loaded, wal, recovered, identity.History)
 
-    async def _load(self, wal: Recovered | None) -> Loaded:
-        """Open and load the database. A damaged one is replaced by an empty one, if ``wal`` belongs to it."""
-        config, backend, preloader, run = self._config, self._backend, self._preloader, self.worker.run
+    async def _load(self, backend: Backend, wal: Recovered | None) -> Loaded | None:
+        """Open and load the database. A damaged one is replaced by an empty one, if ``wal`` belongs to it.
+
+        Returns:
+            None if the damaged data stays until another member has sent the state.
+        """
+        config, preloader, run = self._config, self._preloader, self.worker.run
         note = await run(healing.read_note, config.data_dir) if wal else None
         if not note:
             self.is_healing = note is not None
@@ -215,7 +220,8 @@ class StorageService(Service):
             await preloader.finish()  # its keys are from the damaged database
         assert wal is not None
         self.is_healing = True
-        await run(healing.discard, config, backend, wal, note or "")
+        if not await run(healing.discard, config, self._backend, wal, note or ""):
+            return None
         await run(backend.open)
         return await run(load_state, backend, config)
 
