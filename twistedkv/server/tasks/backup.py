@@ -138,7 +138,7 @@ class AutoBackup(PeriodicTask, Collector):
             is_due = self._newest is None or self._newest.taken_s // self._every_s < now_s // self._every_s
             doubts = self._doubts
             if (is_due and self._has_turn()) or (doubts and await self._worker.run(self._has_gap, series)):
-                await self._back_up()
+                await self._back_up(series)
             elif not is_due:
                 self._logged.clear()
             self._doubts -= doubts
@@ -164,10 +164,13 @@ class AutoBackup(PeriodicTask, Collector):
         elapsed_s = min(self._wall_s() % self._every_s, self._clock.seconds() - self._started_s)
         return elapsed_s >= self._every_s * before / (2 * len(members))
 
-    async def _back_up(self) -> None:
-        data_dir = self._config.data_dir
+    async def _back_up(self, series: str) -> None:
+        data_dir, applier = self._config.data_dir, self._state.applier
         began_s = self._clock.seconds()
+        _, pieces = await self._worker.run(self._archive.changes, series, applier.applied_index + 1)
         await self._reads.until_readable()  # a follower may be behind
+        if pieces and pieces[-1].last > applier.applied_index:
+            return  # the cluster has gone back in time, and the shipper is about to begin a new series
         if self._newest is not None:
             # Its writer may have been killed before it pruned, and the directory may be too full for another one.
             with suppress(BackupError):  # reported below if it lasts

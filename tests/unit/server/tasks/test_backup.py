@@ -247,6 +247,7 @@ class AutoBackupTests(WiredCase):
         task = AutoBackup(alone.member, thread)  # type: ignore[arg-type]
         task.startService()
         thread.step()  # looks at the directory
+        thread.step()  # and at its changes
         thread.step()  # checks the space
         self.until(lambda: thread.queue)
         self.assertEqual(len(thread.queue), 1)  # the copy is complete

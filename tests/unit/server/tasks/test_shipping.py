@@ -338,6 +338,23 @@ class ShippingTests(WiredCase):
         self.assertIn("--series", self.refused("--rev", "2"))
         self.assertEqual(self.restored("--series", old["series"]), state)
 
+    def test_no_snapshot_in_another_history(self) -> None:
+        """A member that has gone back in time writes no snapshot before it has a series of its own."""
+        self.started(1)
+        self.put(5, 11.0)
+        state, (old,) = self.state(), self.spans()
+        self.stop(self.leader())
+        self.run_for(25.0)
+        self.directory = Path(self.mktemp())
+        (alone,) = self.cluster(1, backup_dir=str(self.place), backup_every="20s", **OPTIONS)
+        self.done(self.leader().propose(level_entry(2, old["series"])))
+        self.put(2)
+        backup = AutoBackup(alone.member, HeldWorker())  # it is quicker than the shipper
+        backup.startService()
+        self.run_for(2.0)
+        backup.stopService()
+        self.assertEqual((self.spans(), self.restored()), ([old], state))
+
     def test_different_moments_are_different_clusters(self) -> None:
         """Members that were restored to different moments by mistake cannot form a cluster."""
         self.started(1)
