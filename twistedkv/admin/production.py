@@ -36,6 +36,8 @@ def _backups(members: Sequence[MemberFacts]) -> Finding:
     if missing := _without([each for each in members if not each.is_learner], "twistedkv_backup_interval_seconds"):
         advice = "Restart each with --backup-dir=s3://BUCKET/PREFIX, or with a directory on another machine"
         return Finding(Level.PROBLEM, f"there are no automatic backups on {missing}", advice)
+    if not any(each.metrics.get("twistedkv_backup_last_success_timestamp_seconds", 0) for each in members):
+        return Finding(Level.PROBLEM, "no automatic backup has been written yet", "The members' logs say why")
     return Finding(Level.OK, "automatic backups are on")
 
 

@@ -30,7 +30,7 @@ class EncryptionTests(EncryptionCase):
         self.assert_has(member, "plain", "old", "new")
 
     def test_backups(self) -> None:
-        """Snapshots and changes hide their secrets, and a restore has the data and the CA."""
+        """Snapshots and changes hide their secrets, and a restore has the data and the CA, also after a new key."""
         backups, option = self.directory / "backups", self.keys(OLD)
         backups.mkdir()
         member = TwistedkvProcess(self.directory / "first", None, (option, f"--backup-dir={backups}"))
@@ -39,6 +39,10 @@ class EncryptionTests(EncryptionCase):
         ensure_certificates(authority)
         member.start()
         until("there is a snapshot", lambda: "wrote a backup" in member.log_since())
+        before = member.log_bytes
+        self.keys(NEW, OLD)
+        until("the new key has a snapshot", lambda: "wrote a backup" in member.log_since(before))
+        self.keys(NEW)
         self.write_secrets(member, "shipped")
         self.tkv("snapshot", "save", self.directory / "saved", f"--endpoints={member.endpoint}", option)
         member.stop()

@@ -15,6 +15,7 @@ _NOW = datetime(2026, 1, 2, tzinfo=UTC)
 _TOPICS = ("backups", "compaction", "users", "encryption", "redundancy", "certificates")
 _READY = {
     "twistedkv_backup_interval_seconds": 3600,
+    "twistedkv_backup_last_success_timestamp_seconds": _NOW.timestamp(),
     "twistedkv_auto_compaction_retention": 1000,
     "twistedkv_encryption_enabled": 1,
     "twistedkv_certificate_renewal_enabled": 1,
@@ -50,6 +51,11 @@ class ProductionTests(SynchronousTestCase):
             self.assertEqual(self.lacking(ready(1), ready(2), ready(3, **changes)), expected, changes)
         plain = replace(ready(3), endpoints=[Endpoint.parse("http://10.0.0.3:2379")])
         self.assertEqual(self.lacking(ready(1), ready(2), plain), {"certificates": "problem"})
+
+    def test_no_backup_yet(self):
+        """The option alone is not enough."""
+        members = [ready(number, twistedkv_backup_last_success_timestamp_seconds=0) for number in (1, 2, 3)]
+        self.assertEqual(self.lacking(*members), {"backups": "problem"})
 
     def test_users(self):
         """Disabled authentication is a problem, and no answer about it a warning."""

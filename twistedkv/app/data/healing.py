@@ -108,4 +108,6 @@ def _advice(config: Config, wal: Recovered) -> str:
         newest = f", whose newest snapshot is {own[-1].name}" if own else ""
     except Exception as error:  # a directory or a bucket; the advice matters more
         _log.warn("cannot list the backups: {error}", error=error)
-    return f"restore the backup in {config.backup_dir}{newest}: run `tkv snapshot restore {config.backup_dir}`"
+    command = f"tkv snapshot restore {config.backup_dir} --data-dir={config.data_dir} --name={config.name}"
+    steps = f"move the data directory aside, run `{command}` with this member's options for keys, storage and peer URLs"
+    return f"restore the backup in {config.backup_dir}{newest}: {steps}, and copy pki back"

@@ -183,10 +183,12 @@ async def start_member(
     if config.audit_log:
         tree.add("audit-log", audit_log := AuditLogService(config.audit_log))
         audit = Audit(metrics, applier, audit_log.write, wall_time)
+    backup = AutoBackup(member, StorageWorker(reactor)) if config.backup_dir else None
     if isinstance(contents.backend, EncryptedBackend):
         tree.add("encryption", changer := KeyChanger(member, contents.backend, StorageWorker(reactor)))
         metrics.include(changer)
-    backup = AutoBackup(member, StorageWorker(reactor)) if config.backup_dir else None
+        if backup is not None:
+            changer.on_changed.append(backup.key_changed)
     if backup is not None:  # before the ports, so that it stops after the last write
         tree.add("shipping", shipper := Shipper(member, StorageWorker(reactor), backup.check_changes))
         metrics.include(shipper)

@@ -209,6 +209,8 @@ def list_spans(place: str) -> None:
 
     with file_errors():
         spans = spans_of(Archive(place))
+    if not spans:
+        raise CommandError(f"{place} has no backups", hint="check the name: it is the members' --backup-dir")
     rows, values = [], []
     for span in spans:
         rows.append([span.series, str(span.start), str(span.end), str(len(span.snapshots) or "none: follows a gap")])
@@ -341,6 +343,10 @@ def restore(
     click.echo(f"Restored {file if file.startswith(_BUCKET) else Path(file)} to {config.data_dir}{start}", err=True)
     if found:
         _show_moment(found)
+    if keyring is not None:
+        text = "The CA was restored, so clients keep their certificates."
+        lacking = "This snapshot has no CA. If clients are to keep their certificates, copy pki from an old member."
+        click.echo(text if authority else lacking, err=True)
 
 
 def _time_ms(text: str) -> int:

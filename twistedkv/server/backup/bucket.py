@@ -25,7 +25,7 @@ ATTEMPTS: Final = 2  # of each request; a member tries again later anyway
 
 _KEYS: Final = "check AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or the role of this machine"
 _ADVICE: Final = {  # by the code of S3, or the class of botocore's exception
-    "NoSuchBucket": "create the bucket",
+    "NoSuchBucket": "check its name, or create the bucket",
     "NoSuchKey": "snapshot list shows what is there",
     "AccessDenied": "allow s3:ListBucket, GetObject, PutObject, DeleteObject and AbortMultipartUpload",
     "InvalidAccessKeyId": _KEYS,

@@ -18,7 +18,7 @@ INCOMPLETE: Final = ".part"  # ends the name of a file until it is verified
 
 _NOT_SUPPORTED: Final = (errno.EINVAL, errno.ENOTSUP, errno.ENOSYS)  # some network file systems sync no directories
 _ADVICE: Final = {
-    errno.ENOENT: "create the directory, or mount its file system",
+    errno.ENOENT: "check its name, create the directory, or mount its file system",
     errno.ENOTDIR: "set --backup-dir to a directory",
     errno.EACCES: "allow the member's user to write there",
     errno.EPERM: "allow the member's user to write there",

@@ -13,8 +13,8 @@ class Repair(Enum):
     """How to repair a fault."""
 
     REPLACE = (
-        "The data is damaged. Replace this member with `tkv member replace`: the new one gets its data from "
-        "the other members. If there are none, restore a snapshot or a backup of the database."
+        "The data is damaged. A member that runs heals itself when it finds that a checksum does not match. Otherwise, "
+        "replace it with `tkv member replace`; if there are no other members, restore a backup."
     )
     UPGRADE = "Start this member with the latest release of twistedkv."
     INDEX = "Stop the member, run `DELETE FROM key_revisions` in the database, and start it: it fills the table again."

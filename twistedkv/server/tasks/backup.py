@@ -73,6 +73,7 @@ class AutoBackup(PeriodicTask, Collector):
         self._archive = Archive(config.backup_dir, member.state.database.keyring, config.own_certificates_directory)
         self._place = self._archive.place
         self._doubts = 0  # calls of check_changes() that are not settled yet
+        self._wanted_key = self._written_key = ""  # IDs of encryption keys: see key_changed(), and of the last backup
         self._running_backup: Deferred[None] = succeed(None)  # the current or last call of _back_up_if_due()
         self._has_listed = False  # whether the directory could be read since the start
         self._started_s = self._began_s = 0.0  # the start of the member, and of the current backup
@@ -115,6 +116,15 @@ class AutoBackup(PeriodicTask, Collector):
         if self.running:
             self.check()
 
+    def key_changed(self, key: str) -> None:
+        """Write a backup out of turn, so that the newest moment can be restored with this key alone.
+
+        Each member does so, because another one may have shipped changes with a former key until now.
+        """
+        self._wanted_key = key
+        if self.running:
+            self.check()
+
     def collect(self) -> Iterator[Metric]:
         """The metrics; the time is that of the newest backup in the directory, whichever member wrote it."""
         for name, text, value in (
@@ -137,7 +147,8 @@ class AutoBackup(PeriodicTask, Collector):
             self._newest, self._newest_bytes = await self._worker.run(self._find_newest, now_s, series)
             is_due = self._newest is None or self._newest.taken_s // self._every_s < now_s // self._every_s
             doubts = self._doubts
-            if (is_due and self._has_turn()) or (doubts and await self._worker.run(self._has_gap, series)):
+            lacks_key = self._wanted_key not in ("", self._written_key)
+            if lacks_key or (is_due and self._has_turn()) or (doubts and await self._worker.run(self._has_gap, series)):
                 await self._back_up(series)
             elif not is_due:
                 self._logged.clear()
@@ -181,11 +192,12 @@ class AutoBackup(PeriodicTask, Collector):
             copy = await copy_state(self._state, data_dir, lambda: bool(self.running), pause_s=PAUSE_S)
         if copy is None:
             return
+        key = self._archive.keyring.current if self._archive.keyring else ""
         try:
             backup, size = await self._worker.run(self._write, copy, taken_s, self._wall_s())
         finally:
             copy.discard(self._state.database)
-        self._newest, self._newest_bytes = backup, size
+        self._newest, self._newest_bytes, self._written_key = backup, size, key
         self._took_s = self._clock.seconds() - began_s
         _log.info(
             "wrote a backup of revision {revision} to {path}, {size} bytes",

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Final
 
 from prometheus_client.metrics_core import Metric
@@ -36,12 +36,16 @@ class KeyChanger(PeriodicTask, Collector):
 
     Args:
         worker: a thread for reading the keys.
+
+    Attributes:
+        on_changed: called with the ID of a key when existing data has got it.
     """
 
     def __init__(self, member: Member, backend: EncryptedBackend, worker: StorageWorker) -> None:
         super().__init__(member.reactor, COMMAND_S if member.config.encryption_key_command else FILE_S)
         self._config, self._clock, self._state, self._wal = member.config, member.reactor, member.state, member.wal
         self._backend, self._keyring, self._worker = backend, backend.keyring, worker
+        self.on_changed: list[Callable[[str], None]] = []
         self._changing: Deferred[None] = succeed(None)
         self._unreadable, self._unchanged = RepeatedError(), RepeatedError()
 
@@ -81,6 +85,7 @@ class KeyChanger(PeriodicTask, Collector):
         if not self.is_pending:
             return
         backend, run, key = self._backend, self._state.database.run, self._keyring.current
+        is_new = self._state.applier.store.revision == 1 and not reads_keys  # a first start
         if not self._unchanged.text:
             _log.info("encrypting all data with the key {key}", key=key)
         while not await run(lambda _: backend.rewrite_some()):
@@ -92,6 +97,10 @@ class KeyChanger(PeriodicTask, Collector):
             pass
         self._unchanged.clear()
         _log.info("all data is encrypted with the key {key}; only older backups need other keys", key=key)
+        for path in sorted(self._config.data_dir.glob("*.damaged-*")):
+            _log.warn("{path} still has a former key or none; delete it", path=str(path))
+        for each in () if is_new else self.on_changed:
+            each(key)
 
     def _finish(self) -> bool:
         if is_done := self._backend.rewrite_some():

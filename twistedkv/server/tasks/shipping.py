@@ -190,6 +190,8 @@ class Shipper(PeriodicTask, Collector):
             self._shipped = series
             if not (everything or self._is_due()):  # saves a request
                 break
+        if self._error.text:
+            _log.info("the changes reach {place} again", place=self._place)
         self._error.clear()
 
     async def _has_other_history(self, pieces: list[Piece]) -> bool:

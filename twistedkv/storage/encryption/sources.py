@@ -40,7 +40,9 @@ def read_keyring(file: str, command: str) -> Keyring | None:
     except OSError as error:
         raise BackendError(f"cannot read the encryption key in {file}: {error.strerror}") from error
     except ValueError as error:
-        raise BackendError(f"--encryption-key-command {error}") from None
+        raise BackendError(
+            f"--encryption-key-command {error}; run it yourself, and note that it gets no shell"
+        ) from None
     keys = []
     for number, line in enumerate(text.splitlines(), 1):
         if word := line.partition("#")[0].strip():
