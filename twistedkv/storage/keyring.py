@@ -92,6 +92,8 @@ class Keyring:
         number = next(counter, None)  # atomic, so no two threads get the same one
         if number is None:
             self._session = self._new_session()
+            while not self.is_current(self._session[0]):  # another thread has adopted a key meanwhile
+                self._session = self._new_session()
             return self.seal(content, place)
         head += number.to_bytes(4)
         return head + cipher.encrypt(head[12:], content, place)

@@ -42,7 +42,7 @@ def read_keyring(file: str, command: str) -> Keyring | None:
     except ValueError as error:
         raise BackendError(f"--encryption-key-command {error}") from None
     keys = []
-    for number, line in enumerate(text.splitlines(), 1):
+    for number, line in enumerate(text.split("\n"), 1):  # splitlines() would also split some letters of UTF-8
         if word := line.partition("#")[0].strip():
             try:
                 keys.append(bytes.fromhex(word) if len(word) == 2 * KEY_BYTES else b64decode(word, validate=True))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from contextlib import closing
 from pathlib import Path
 
@@ -29,11 +30,26 @@ class FormatTests(SynchronousTestCase):
         self.assertEqual(len({each[12:24] for each in sealed}), 20)
         self.assertEqual({keyring(NEW, OLD).open(each, b"place") for each in sealed}, {b"v"})
 
+    def test_a_new_key_while_the_counter_ends(self) -> None:
+        """The thread that takes a new salt does not bring back the former key."""
+        self.patch(module, "VALUES_PER_SALT", 1)
+        changing, new, urandom = keyring(OLD), keyring(NEW), os.urandom
+        changing.seal(b"v", b"place")
+
+        def interrupted(size: int) -> bytes:
+            patch.restore()
+            changing.adopt(new)
+            return urandom(size)
+
+        patch = self.patch(os, "urandom", interrupted)
+        self.assertEqual(new.open(changing.seal(b"v", b"place"), b"place"), b"v")
+
     def test_sources(self) -> None:
         """A file and a command give the same keys, and an error has nothing of their content."""
         path = Path(self.mktemp())
         self.assertRaises(BackendError, read_keyring, str(path), "")
         write_keys(path, NEW, OLD)
+        path.write_bytes("# from Åsa\r\n".encode() + path.read_bytes())
         for source in ((str(path), ""), ("", f"cat {path}")):
             self.assertEqual(read_keyring(*source).ids, keyring(NEW, OLD).ids)
         for text in ("# nothing\n", "secret", f"{OLD.hex()}\nsecret=="):
