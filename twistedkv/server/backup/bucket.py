@@ -8,10 +8,11 @@ from __future__ import annotations
 
 import base64
 import hashlib
+import os
 import re
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
-from functools import cached_property
+from functools import cache, cached_property
 from importlib.util import find_spec
 from itertools import chain
 from typing import Any, Final
@@ -23,6 +24,7 @@ UPLOAD_BYTES: Final = 8 << 20  # in one request; S3 takes 10,000 of them for an 
 TIMEOUT_S: Final = 30  # without progress; the limit for connecting also holds while a body is sent
 ATTEMPTS: Final = 2  # of each request; a member tries again later anyway
 
+_SMALL_BYTES: Final = 64 << 10
 _KEYS: Final = "check AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or the role of this machine"
 _ADVICE: Final = {  # by the code of S3, or the class of botocore's exception
     "NoSuchBucket": "create the bucket",
@@ -32,6 +34,11 @@ _ADVICE: Final = {  # by the code of S3, or the class of botocore's exception
     "SignatureDoesNotMatch": _KEYS,
     "NoCredentialsError": _KEYS,
     "PartialCredentialsError": _KEYS,
+    "ExpiredToken": _KEYS,
+    "InvalidToken": _KEYS,
+    "CredentialRetrievalError": _KEYS,
+    "ProfileNotFound": "check AWS_PROFILE",
+    "RequestTimeTooSkewed": "set the clock of this machine, or that of the server",
     "SSLError": "if the server has a CA of its own, set AWS_CA_BUNDLE to that certificate",
 }
 _VARYING: Final = re.compile(r"(https?://[^/\s\"]+)[^\s\"]*")  # the name of an object would make each message new
@@ -41,7 +48,7 @@ class Bucket:
     """A :class:`~twistedkv.server.backup.place.Place` at ``s3://bucket/prefix``.
 
     Raises:
-        BackupError: the URL has no bucket, or boto3 is not installed.
+        BackupError: the URL has no bucket or an unusable prefix, or boto3 is not installed.
     """
 
     def __init__(self, url: str) -> None:
@@ -49,6 +56,8 @@ class Bucket:
         self._prefix = prefix and f"{prefix}/"
         if not re.fullmatch(r"[\w.-]+", self._bucket):  # not repeated, because it may have a password
             raise BackupError("a bucket is named as s3://BUCKET/PREFIX; keys and endpoint are in AWS's variables")
+        if prefix and {"", ".", ".."} & set(prefix.split("/")):  # some servers would store objects, but never list them
+            raise BackupError(f'the prefix of {self} has "//", "." or ".." in it; leave that out')
         if find_spec("boto3") is None:
             raise BackupError(f"{self} needs boto3; install it with: pip install 'twistedkv[s3]'")
 
@@ -84,46 +93,46 @@ class Bucket:
 
         rest = bodies()
         first = next(rest)
-        with self._explained():
-            if len(first["Body"]) < UPLOAD_BYTES:
-                self._client.put_object(**self._key(name), **first)
-            else:
-                self._upload(name, chain([first], rest))
+        if len(first["Body"]) < UPLOAD_BYTES:
+            self._request("put_object", name, **first)
+        else:
+            self._upload(name, chain([first], rest))
         if reread and digest_of(self.read(name)) != digest.digest():
             self.delete(name)
             raise BackupError(f"{self} returns other data than was written; check the server")
 
     def read(self, name: str) -> Iterator[bytes]:
-        with self._explained():
-            body = self._client.get_object(**self._key(name))["Body"]
-            with body:
-                yield from body.iter_chunks(PART_BYTES)
+        body = self._request("get_object", name)["Body"]
+        with self._explained(), body:
+            yield from body.iter_chunks(PART_BYTES)
 
     def delete(self, name: str) -> None:
-        with self._explained():
-            self._client.delete_object(**self._key(name))
+        # Unlike S3, some servers report that the object is gone already.
+        with self._explained(), suppress(self._client.exceptions.NoSuchKey):
+            self._client.delete_object(Bucket=self._bucket, Key=self._prefix + name)
 
     def _upload(self, name: str, bodies: Iterable[dict[str, Any]]) -> None:
-        client = self._client
-        upload = self._key(name) | {"UploadId": client.create_multipart_upload(**self._key(name))["UploadId"]}
+        upload = self._request("create_multipart_upload", name)["UploadId"]
         try:
-            done = [
-                {"PartNumber": number, "ETag": client.upload_part(**upload, PartNumber=number, **body)["ETag"]}
-                for number, body in enumerate(bodies, 1)
-            ]
-            client.complete_multipart_upload(**upload, MultipartUpload={"Parts": done})
+            done = []
+            for number, body in enumerate(bodies, 1):
+                answer = self._request("upload_part", name, UploadId=upload, PartNumber=number, **body)
+                done.append({"PartNumber": number, "ETag": answer["ETag"]})
+            self._request("complete_multipart_upload", name, UploadId=upload, MultipartUpload={"Parts": done})
         except BaseException:
-            with suppress(Exception):  # it would hide the first error
-                client.abort_multipart_upload(**upload)
+            with suppress(BackupError):  # it would hide the first error
+                self._request("abort_multipart_upload", name, UploadId=upload)
             raise
 
-    def _key(self, name: str) -> dict[str, str]:
-        return {"Bucket": self._bucket, "Key": self._prefix + name}
+    def _request(self, method: str, name: str, **arguments: Any) -> Any:
+        with self._explained():
+            return getattr(self._client, method)(Bucket=self._bucket, Key=self._prefix + name, **arguments)
 
     @cached_property
     def _client(self) -> Any:
         from boto3.session import Session
         from botocore.config import Config
+        from botocore.session import get_session
 
         config = Config(
             connect_timeout=TIMEOUT_S,
@@ -132,27 +141,40 @@ class Bucket:
             request_checksum_calculation="when_required",  # many other servers reject AWS's newer checksums
             response_checksum_validation="when_required",
         )
-        try:
-            return Session().client("s3", config=config)
-        except ValueError as error:  # such as an endpoint without a scheme
-            raise BackupError(f"{self}: {error}; check AWS_ENDPOINT_URL") from error
+        core = get_session()
+        # AWS's own command and its other libraries read this variable; boto3 does not.
+        session = Session(botocore_session=core, region_name=os.environ.get("AWS_REGION") or None)
+        core.register_component("data_loader", _loader())
+        # With an empty variable, older versions of botocore would accept any certificate.
+        authority = core.get_config_variable("ca_bundle") or os.environ.get("REQUESTS_CA_BUNDLE") or True
+        return session.client("s3", config=config, verify=authority)
 
     @contextmanager
     def _explained(self) -> Iterator[None]:
-        from botocore.exceptions import BotoCoreError, ClientError
-        from urllib3.exceptions import HTTPError
-
+        """Convert all errors of boto3. They have no common class: expired credentials are a RuntimeError."""
         try:
             yield
-        except (BotoCoreError, ClientError, HTTPError) as error:
+        except Exception as error:
             code, text = type(error).__name__, _VARYING.sub(r"\1", str(error))
-            if isinstance(error, ClientError):
-                code = error.response.get("Error", {}).get("Code", code)
-                text = f"{error.response.get('Error', {}).get('Message', '').rstrip('.')} ({code})"
-            advice = _ADVICE.get(code, "check the server, AWS_ENDPOINT_URL and AWS_DEFAULT_REGION")
+            if isinstance(answer := getattr(error, "response", None), dict) and (found := answer.get("Error")):
+                code = found.get("Code") or code
+                text = f"{(found.get('Message') or 'refused').rstrip('.')} ({code})"
+            advice = _ADVICE.get(code, "check the server, AWS_ENDPOINT_URL, AWS_REGION and the credentials")
+            if advice == _KEYS or code == "AccessDenied":
+                vars(self).pop("_client", None)  # it never looks for keys again, even if it has found none
             raise BackupError(f"{self}: {text}; {advice}") from error
+
+
+@cache
+def _loader() -> Any:
+    """Keeps botocore's description of S3 for all clients. Parsing it holds the interpreter lock for a while."""
+    from botocore.loaders import create_loader
+
+    return create_loader()
 
 
 def _with_checksum(body: bytearray) -> dict[str, Any]:
     """The arguments for a body that the server refuses if it was damaged on the way."""
-    return {"Body": body, "ContentMD5": base64.b64encode(hashlib.md5(body, usedforsecurity=False).digest()).decode()}
+    checksum = base64.b64encode(hashlib.md5(body, usedforsecurity=False).digest()).decode()
+    # For bytes, botocore first asks the server. That takes longer, but a refusal is not lost in a broken connection.
+    return {"Body": body if len(body) <= _SMALL_BYTES else bytes(body), "ContentMD5": checksum}
