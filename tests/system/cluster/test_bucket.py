@@ -3,16 +3,21 @@
 from __future__ import annotations
 
 import os
+from datetime import UTC, datetime, timedelta
 
 from tests import ROOT
 from tests.support.clients.programs import TWISTEDKVCTL, run
 from tests.support.clustercase import ClusterCase
+from tests.support.encryption import MARKER, OLD, write_keys
 from tests.support.servers.cluster import until
+from tests.support.servers.owncertificates import OwnCertificatesProcess
 from tests.support.servers.processes import TwistedkvProcess
 from tests.support.servers.s3 import PLACE, s3_client, start_s3
+from twistedkv.pb.rpc_pb2 import PutRequest, RangeRequest
 from twistedkv.server.backup.archive import Archive
 from twistedkv.server.backup.bucket import UPLOAD_BYTES
 from twistedkv.server.backup.place import BackupError
+from twistedkv.storage.encryption.streams import MAGIC
 
 
 class BucketTests(ClusterCase):
@@ -23,7 +28,7 @@ class BucketTests(ClusterCase):
         return output
 
     def test_a_bucket(self) -> None:
-        """A member and all commands work with a bucket, large objects arrive whole, and mistakes are explained."""
+        """A member and all commands work with a bucket and encryption, large objects arrive, mistakes are explained."""
         start_s3(self)
         self.cluster = self.cluster_of(TwistedkvProcess, options=("--backup-dir", PLACE), secure=False)
         self.cluster.start()
@@ -55,7 +60,39 @@ class BucketTests(ClusterCase):
         self.assertIn("create the bucket", self.snapshot("status", "s3://missing/a.db", status=1))
         self.assertIn("AWS_SECRET_ACCESS_KEY", self.snapshot("list", PLACE, status=1, AWS_SECRET_ACCESS_KEY="wrong"))
         self.assertIn("AWS_CA_BUNDLE", self.snapshot("list", PLACE, status=1, AWS_CA_BUNDLE=str(self.cluster.tls.ca)))
+        self.check_encryption()
         self.check_large_objects()  # last, because SeaweedFS holds up large uploads in its first 15 s
+
+    def check_encryption(self) -> None:
+        place, key = "s3://backups/secret", write_keys(self.directory / "keys", OLD)
+        first = OwnCertificatesProcess(self.directory / "first", None, (key, f"--backup-dir={place}"))
+        second = OwnCertificatesProcess(self.directory / "second", None, (key,))
+        for each in (first, second):
+            self.addCleanup(each.kill9)
+        first.start()
+        until("there is a snapshot", lambda: "wrote a backup" in first.log_since())
+        self.assertEqual(self.ask(first, PutRequest(key=b"k", value=MARKER)).code, 0)
+        moment = datetime.now(UTC).replace(microsecond=0) + timedelta(seconds=1)
+        self.snapshot("save", f"{place}/saved.db", f"--endpoints=http://{first.address}", key)
+        until("that moment has passed", lambda: datetime.now(UTC) > moment + timedelta(milliseconds=1))
+        self.assertEqual(self.ask(first, PutRequest(key=b"k", value=b"mistake")).code, 0)
+        first.stop()
+
+        client = s3_client()
+        found = client.list_objects_v2(Bucket="backups", Prefix="secret/")["Contents"]
+        objects = [
+            client.get_object(Bucket="backups", Key=each["Key"])["Body"].read() for each in found if each["Size"]
+        ]
+        self.assertGreaterEqual(len(objects), 3)  # two snapshots, and changes
+        self.assertEqual({(each.startswith(MAGIC), MARKER in each) for each in objects}, {(True, False)})
+
+        peers = f"--initial-cluster=m1={second.peer_url}", f"--initial-advertise-peer-urls={second.peer_url}"
+        restore = "restore", place, f"--at={moment}", f"--data-dir={second.data}", "--name=m1", *peers
+        self.assertIn("--encryption-key-file", self.snapshot(*restore, status=1))
+        self.snapshot(*restore, key)
+        second.start()
+        second.tls = first.tls  # the client keeps its certificate and its CA
+        self.assertEqual([pair.value for pair in self.ask(second, RangeRequest(key=b"k")).message.kvs], [MARKER])
 
     def check_large_objects(self) -> None:
         def failing():
