@@ -19,11 +19,8 @@ class EncryptionTests(EncryptionCase, LogInStorageCase):
         (member,) = self.start(DisklessProcess, options=self.options(), plaintext=True)
         self.switch_on_and_change(member)
         member.kill9()
+        content = self.table_files()
         with connect(self.database.url) as connection:
-            connection.execute("CHECKPOINT")
-            (home,) = connection.execute("SHOW data_directory").fetchone()
-            files = "SELECT pg_relation_filepath(oid) FROM pg_class WHERE oid >= 16384 AND relkind IN ('r', 't', 'i')"
-            content = b"".join(Path(home, name).read_bytes() for (name,) in connection.execute(files))
             self.assertEqual(set(connection.execute("SELECT value FROM keys")), {("encrypted",)})
         hidden = *SECRETS, b"PRIVATE KEY", beginning(OLD)
         self.assertEqual([each for each in (*hidden, beginning(NEW)) if each in content], [beginning(NEW)])
@@ -36,6 +33,30 @@ class EncryptionTests(EncryptionCase, LogInStorageCase):
         member.options = (f"--storage={copy}", self.keys(NEW))
         member.start()
         self.assert_has(member, "plain", "old", "new")
+
+    def test_older_transaction(self) -> None:
+        """Erasing waits for a transaction that can see the plain rows, because VACUUM FULL would keep them."""
+        (member,) = self.start(DisklessProcess, options=self.options(), plaintext=True)
+        self.write_secrets(member, "plain")
+        member.stop()
+        member.options += (self.keys(OLD),)
+        asking = "SELECT 1 FROM pg_stat_activity WHERE datname = current_database() AND query ~ '^SELECT coal.*held'"
+        with connect(self.database.url) as older, connect(self.database.url) as connection:
+            older.execute("BEGIN ISOLATION LEVEL REPEATABLE READ")
+            older.execute("SELECT 1")
+            member.start()
+            until("the member looks for older transactions", lambda: connection.execute(asking).fetchone())
+            older.execute("COMMIT")
+        self.wait_for_key(member, OLD)
+        content = self.table_files()
+        self.assertEqual([each for each in SECRETS if each in content], [])
+
+    def table_files(self) -> bytes:
+        with connect(self.database.url) as connection:
+            connection.execute("CHECKPOINT")
+            (home,) = connection.execute("SHOW data_directory").fetchone()
+            files = "SELECT pg_relation_filepath(oid) FROM pg_class WHERE oid >= 16384 AND relkind IN ('r', 't', 'i')"
+            return b"".join(Path(home, name).read_bytes() for (name,) in connection.execute(files))
 
     def test_standby(self) -> None:
         """It takes over with the values and the CA, although the key has changed while it waited."""

@@ -89,9 +89,11 @@ def choose(archive: Archive, target: Target, series: str = "") -> tuple[Span, Mo
     spans = spans_of(archive, series)
     if not any(each.snapshots for each in spans):
         raise BackupError(f"{archive.place} has no snapshot" + (series and f" of the series {series}"))
+    first = min((each.start for each in spans), key=lambda start: start.time_ms)
+    if target.time_ms == first.time_ms // 1000 * 1000:  # as it is printed
+        target = Target(first.time_ms)
     begun = [each for each in spans if target.compare(each.start) <= 0]
     if not begun:
-        first = min((each.start for each in spans), key=lambda start: start.time_ms)
         raise BackupError(f"the backups in {archive.place} begin later, at {first}")
     found = list({each.series: each for each in begun}.values())
     if target.revision is None and target.last is None:  # a series that had ended gives way to its successor

@@ -27,6 +27,7 @@ FILE_S: Final = 2.0  # between two readings of the keys
 COMMAND_S: Final = 60.0  # the same for a command, which may call a service that charges for it
 PAUSE_S: Final = 0.02  # between two steps, which take about as long
 WAIT_S: Final = 0.5
+RETRY_S: Final = 60.0  # after erasing has failed; each attempt may hold up requests
 
 _log = Logger()
 
@@ -47,6 +48,7 @@ class KeyChanger(PeriodicTask, Collector):
         self._backend, self._keyring, self._worker = backend, backend.keyring, worker
         self.on_changed: list[Callable[[str], None]] = []
         self._changing: Deferred[None] = succeed(None)
+        self._retry_s = 0.0
         self._unreadable, self._unchanged = RepeatedError(), RepeatedError()
 
     @property
@@ -82,7 +84,7 @@ class KeyChanger(PeriodicTask, Collector):
     async def _change(self, reads_keys: bool) -> None:
         if reads_keys:
             await self._read_keys()
-        if not self.is_pending:
+        if not self.is_pending or self._clock.seconds() < self._retry_s:
             return
         backend, run, key = self._backend, self._state.database.run, self._keyring.current
         is_new = self._state.applier.store.revision == 1 and not reads_keys  # a first start
@@ -91,8 +93,12 @@ class KeyChanger(PeriodicTask, Collector):
         while not await run(lambda _: backend.rewrite_some()):
             await deferLater(self._clock, PAUSE_S)
         await self._drop_old_log()
-        while not await run(lambda _: backend.erase_some()):
-            await deferLater(self._clock, WAIT_S)
+        try:
+            while not await run(lambda _: backend.erase_some()):
+                await deferLater(self._clock, WAIT_S)
+        except BackendError:
+            self._retry_s = self._clock.seconds() + RETRY_S
+            raise
         while not await run(lambda _: self._finish()):  # a server may have lost steps
             pass
         self._unchanged.clear()

@@ -109,6 +109,13 @@ _OTHER_SCHEMA = (  # finds a schema with a member's tables, if search_path leads
 )
 _ALLOW_PAUSES = "SELECT set_config(name, '0', true) FROM pg_settings WHERE name = 'idle_in_transaction_session_timeout'"
 
+_TRANSACTION = "SELECT mod(txid_current(), 4294967296)::text"
+_SEES_OLDER = """SELECT coalesce(max(age(id)) >= age(%(id)s::text::xid), false) FROM (
+    SELECT backend_xid FROM pg_stat_activity
+    UNION ALL SELECT backend_xmin FROM pg_stat_activity WHERE datname IS NULL OR datname = current_database()
+    UNION ALL SELECT xmin FROM pg_replication_slots
+) AS held (id)"""
+
 # https://www.postgresql.org/docs/current/sql-copy.html, "Binary Format": a length precedes each column.
 _COPY_HEADER = b"PGCOPY\n\xff\r\n\0" + bytes(8)
 _COPY_TRAILER = b"\xff\xff"
@@ -204,6 +211,7 @@ class PostgreSQL(SeekingDialect):
         self._sessions: WeakSet[DriverConnection] = WeakSet()
         self._sessions_lock = Lock()
         self._to_defragment: list[str] = []
+        self._erased_at = ""  # a transaction after the last deletion, while erase() waits for older ones
 
     def engine_with(
         self, on_connect: Callable[[Any], None], url: URL | None = None, connect_args: dict[str, Any] | None = None
@@ -437,7 +445,11 @@ class PostgreSQL(SeekingDialect):
 
     def erase(self, connection: Connection, log_tables: Sequence[str]) -> bool:
         if not self._to_defragment:
-            self._to_defragment = [*log_tables, *metadata.tables]
+            # VACUUM FULL copies the deleted rows that an older transaction may still see.
+            self._erased_at = self._erased_at or connection.exec_driver_sql(_TRANSACTION).scalar_one()
+            if connection.exec_driver_sql(_SEES_OLDER, {"id": self._erased_at}).scalar_one():
+                return False
+            self._erased_at, self._to_defragment = "", [*log_tables, *metadata.tables]
         table = self._to_defragment[-1]
         is_done = self.defragment(connection)
         connection.exec_driver_sql(f'ANALYZE "{table}"')  # the statistics have samples of the values

@@ -197,7 +197,7 @@ class AutoBackupTests(WiredCase):
             self.errors,
             [
                 f"the automatic backup failed: {self.shared}: No such file or directory; "
-                "create the directory, or mount its file system"
+                "check its name, create the directory, or mount its file system"
             ],
         )
         self.assertGreater(self.value(task, "failures_total"), 1)
