@@ -154,6 +154,10 @@ class Archive:
         bases = [Base(int(found[1]), int(found[2]), found[3]) for found in map(_BASE.fullmatch, names) if found]
         return sorted(bases), list(filter(None, map(_piece, names)))
 
+    def bases(self, series: str) -> list[Base]:
+        """Like :meth:`changes`, without listing the pieces."""
+        return self.changes(series, 10**19)[0]
+
     def delete_incomplete(self, member: str, series: str) -> None:
         """Delete the incomplete snapshots of a member. Call this before it writes the first one."""
         for each in self._snapshots():
@@ -193,7 +197,7 @@ class Archive:
     def _surplus_changes(self, newest: Backup, recent: set[str], remaining: set[str]) -> list[str]:
         """The bases of deleted snapshots, and the pieces before all recent ones."""
         folder = folder_of(newest.series)
-        bases, _ = self.changes(newest.series, 10**19)
+        bases = self.bases(newest.series)
         # Not those of later snapshots, which another member may have written just now.
         gone = [each.name for each in bases if each.snapshot not in remaining and each.snapshot < newest.name]
         needed = min((each.last for each in bases if each.snapshot in recent), default=0)

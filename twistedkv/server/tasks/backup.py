@@ -136,6 +136,8 @@ class AutoBackup(PeriodicTask, Collector):
             now_s = self._wall_s()
             self._newest, self._newest_bytes = await self._worker.run(self._find_newest, now_s, series)
             is_due = self._newest is None or self._newest.taken_s // self._every_s < now_s // self._every_s
+            if self._newest is not None and not is_due:
+                is_due = not await self._worker.run(self._has_base, self._newest)
             doubts = self._doubts
             if (is_due and self._has_turn()) or (doubts and await self._worker.run(self._has_gap, series)):
                 await self._back_up(series)
@@ -217,6 +219,10 @@ class AutoBackup(PeriodicTask, Collector):
             if is_past and (size := self._place.size(each.name)) is not None:  # or another member has just replaced it
                 return each, size
         return None, 0
+
+    def _has_base(self, backup: Backup) -> bool:
+        """Whether changes can continue it. A member of an earlier release writes no base, and may always be first."""
+        return any(each.snapshot == backup.name for each in self._archive.bases(backup.series))
 
     def _has_gap(self, series: str) -> bool:
         return any(not span.snapshots or not span.start.last for span in spans_of(self._archive, series)[-1:])

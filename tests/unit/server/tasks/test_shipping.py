@@ -376,6 +376,16 @@ class ShippingTests(WiredCase):
         content = b"".join(gzip.decompress(each.read_bytes()) for each in self.pieces())
         self.assertEqual((b"the-token" in content, b"like a login" in content), (False, True))
 
+    def test_snapshots_of_an_earlier_release(self) -> None:
+        """They have no base, so they do not take the place of those from which changes can be restored."""
+        self.started(1, backup_every="2m")
+        self.put(1, 11.0)
+        for base in self.place.glob("changes/*/base-*"):
+            base.unlink()
+        self.run_for(7.0)
+        self.put(1, 11.0)
+        self.assertEqual(self.restored(), self.state())
+
     def test_old_changes_are_deleted(self) -> None:
         """The changes before the oldest snapshot go with the older snapshots, and the rest is one span."""
         self.started(1, backup_every="20s", backup_keep="2")
