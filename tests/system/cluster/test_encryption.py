@@ -52,6 +52,7 @@ class EncryptionTests(EncryptionCase):
         self.assertEqual(files_with(self.directory, *SECRETS) + files_with(backups, key.splitlines()[1]), [])
         restored.start()
         self.assert_has(restored, "shipped")
+        self.assertNotIn("encrypting all data", restored.log_since())
 
     def test_a_snapshot_from_the_leader(self) -> None:
         """A member that is too far behind installs one by way of encrypted files, and again after values were moved."""

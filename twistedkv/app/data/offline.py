@@ -32,7 +32,7 @@ from twistedkv.server.snapshot.restore import META_ORIGIN, Source, begin_anew, w
 from twistedkv.state.apply import META_APPLIED_INDEX
 from twistedkv.storage.backend import Backend, BackendError, Bucket, DatabaseInUseError, TimedBackend
 from twistedkv.storage.copying import OnRow, copy_database, hash_database, is_empty
-from twistedkv.storage.encryption.database import encrypted, needed_keys, with_keyring
+from twistedkv.storage.encryption.database import EncryptedBackend, encrypted, needed_keys, with_keyring
 from twistedkv.storage.encryption.scratch import open_content
 from twistedkv.storage.encryption.sources import keyring_of
 from twistedkv.storage.encryption.streams import AUTHORITY_FILES
@@ -358,6 +358,8 @@ def _create_member(
             for name in AUTHORITY_FILES:
                 replace_file(home / name, authority[name].encode("latin-1"))
         if existing is None:
+            if isinstance(backend, EncryptedBackend) and not meta:  # or the first start would rewrite all files
+                backend.needed = [backend.keyring.current]
             write_member(file, cluster, founding, backend, location, bump_revision, origin, progress)
 
 
