@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+
 from tests.support.storage.databases import OnDatabase
 from twistedkv.storage.backend import FROM_KEY, Batch, Bucket, DamagedError, pack
 from twistedkv.storage.contract import EVERYTHING
 from twistedkv.storage.contract.case import put, tombstone
 from twistedkv.storage.mvcc.encoding import encoded_page
+from twistedkv.storage.mvcc.fetching import META_COMPACTED, chunks_of, pairs_of
 from twistedkv.storage.mvcc.store import META_LIVE
 from twistedkv.storage.sql.backend import SQLBackend
 
@@ -54,6 +57,49 @@ class ChecksumCases(OnDatabase):
                 with self.subTest(statement=statement, read=read):
                     self.assertRaises(DamagedError, READS[read], backend)
             backend.close()
+
+    def test_previous_rows(self) -> None:
+        """An entry that leads to the row of another key, to no row, or is not found, gives no wrong previous row."""
+        for change in (f"revision = {pack(3)}", "revision = revision + 1", f"revision = {pack(9)}"):
+            backend = self.changed(f"UPDATE key_revisions SET {change} WHERE revision = {pack(2)}")
+            with self.subTest(change=change):
+                self.assertRaises(DamagedError, backend.previous_rows, [pack(4)])
+            backend.close()
+        backend = self.changed(f"DELETE FROM key_revisions {AT_4}")
+        backend.write(Batch([put(7, b"a", version=3)]))
+        self.assertRaises(DamagedError, backend.previous_rows, [pack(7)])
+
+    def test_compaction(self) -> None:
+        """Damage makes a compaction neither delete a live row, nor keep a deleted key, without an error."""
+        for statement in (
+            f"UPDATE key_revisions SET revision = revision + 1 {AT_4}",
+            f"UPDATE key_revisions SET revision = {pack(5)} WHERE revision = {pack(2)}",
+            f"UPDATE key_revisions SET value_bytes = -1 {AT_4}",
+            f"DELETE FROM key_revisions WHERE revision = {pack(5)}",
+            f"UPDATE revisions SET tombstone = true {AT_4}",
+        ):
+            backend, after = self.changed(statement), 0
+            with self.subTest(statement=statement), suppress(DamagedError):
+                while after := backend.compact(6, after, 1)[1]:
+                    pass
+                live = {row.key: row for row in backend.rows([row.revision for row in ROWS])}
+                self.assertEqual([row for row in live.values() if not row.tombstone], [ROWS[2], ROWS[4]])
+            backend.close()
+
+    def test_vanished_row(self) -> None:
+        """The lack of an evicted pair's row is damage, unless a compaction has deleted it."""
+        for compacted, statements in ((b"1", [f"DELETE FROM key_revisions {AT_4}"]), (b"6", [])):
+            backend = self.changed()
+            old, live = (next(chunks_of(backend.columns_at(b"a", None, pack(main), 0), 1)) for main in (2, 4))
+            backend.close()
+            backend = self.changed(f"DELETE FROM revisions {AT_4}", *statements)
+            backend.write(Batch(records={(Bucket.META, META_COMPACTED): compacted}))
+            self.assertRaises(DamagedError, next(pairs_of(live)).run, backend)
+            backend.close()
+        backend = self.changed()
+        backend.write(Batch(records={(Bucket.META, META_COMPACTED): b"6"}))
+        backend.compact(5, 0, 10)
+        self.assertEqual(next(pairs_of(old)).run(backend), {})
 
     def test_earlier_release(self) -> None:
         """Data without checksums is read as it is, and the scan gives it the checksums that a write would have."""

@@ -28,7 +28,7 @@ from twistedkv.state.v2.records import count_changes, record_changes
 from twistedkv.storage.backend import Backend, BackendError, Batch, Bucket, Size, main_of
 from twistedkv.storage.capabilities import Capabilities
 from twistedkv.storage.keyring import Keyring
-from twistedkv.storage.mvcc.fetching import Query, read_pairs
+from twistedkv.storage.mvcc.fetching import Query, read_unless_compacted
 from twistedkv.storage.mvcc.store import META_LIVE
 
 BACKLOG_ROWS = 50_000  # if more rows than this wait to be written, applying pauses
@@ -123,7 +123,7 @@ class MemberDatabase:
 
     def fetch(self, revisions: Collection[int]) -> Deferred[dict[int, bytes]]:
         """Read encoded pairs by their packed revisions. Those that are compacted are left out."""
-        return self.ask(Query(partial(read_pairs, revisions=revisions), main_of(max(revisions))))
+        return self.ask(Query(partial(read_unless_compacted, dict.fromkeys(revisions)), main_of(max(revisions))))
 
     def run_after_flush(self, function: Callable[..., Any], *arguments: Any) -> Deferred[Any]:
         """Run ``function(backend, *arguments)`` on the storage thread, after everything applied so far was written."""

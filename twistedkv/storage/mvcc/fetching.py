@@ -5,12 +5,12 @@ The functions return :data:`~twistedkv.slices.Steps` that yield a :class:`Query`
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import partial
 from typing import Any, Final, NamedTuple
 
 from twistedkv.slices import SliceSize, Steps
-from twistedkv.storage.backend import FROM_KEY, Backend, Bucket, PagedBackend, last_of, main_of
+from twistedkv.storage.backend import FROM_KEY, Backend, Bucket, DamagedError, PagedBackend, last_of, main_of
 from twistedkv.storage.mvcc.chunks import REVISION, WIDTH, Chunk, Evicted, split
 from twistedkv.storage.mvcc.encoding import encode_rows
 from twistedkv.storage.paging import UNKNOWN, KeyColumns, columns_at, rows_page
@@ -61,21 +61,39 @@ def pairs_of(piece: Chunk) -> Steps[list[bytes]]:
     pairs = piece.pairs[:]  # more may be evicted while this waits
     if not all(pairs):
         missing = {piece.numbers[at * WIDTH + REVISION]: at for at, pair in enumerate(pairs) if pair is None}
-        found = yield from _read(missing)
+        found = yield from _read({revision: piece.keys[at] for revision, at in missing.items()})
         for revision, at in missing.items():
             pairs[at] = found[revision]
     return pairs  # type: ignore[return-value]
 
 
-def pair_of(evicted: Evicted) -> Steps[bytes]:
-    """Like :func:`pairs_of`, for one evicted pair."""
-    return (yield from _read([evicted.revision]))[evicted.revision]
+def pair_of(evicted: Evicted, key: bytes | None = None) -> Steps[bytes]:
+    """Like :func:`pairs_of`, for one evicted pair. Without its key, a lost row may be taken for a compacted one."""
+    return (yield from _read({evicted.revision: key}))[evicted.revision]
 
 
-def _read(revisions: Collection[int]) -> Steps[dict[int, bytes]]:
-    found: dict[int, bytes] = yield Query(partial(read_pairs, revisions=revisions), main_of(max(revisions)))
-    if len(found) < len(revisions):
+def _read(keys: Mapping[int, bytes | None]) -> Steps[dict[int, bytes]]:
+    found: dict[int, bytes] = yield Query(partial(read_unless_compacted, keys), main_of(max(keys)))
+    if len(found) < len(keys):
         raise RowsGoneError
+    return found
+
+
+def read_unless_compacted(keys: Mapping[int, bytes | None], backend: Backend) -> dict[int, bytes]:
+    """Like :func:`read_pairs`, for revisions with their keys, as far as those are known.
+
+    Raises:
+        DamagedError: a row is missing, and no compaction has deleted it: that would have deleted its entry, too.
+    """
+    found = read_pairs(backend, keys)
+    if len(found) < len(keys):
+        compacted, paged = compacted_in(backend), backend if isinstance(backend, PagedBackend) else None
+        for revision in keys.keys() - found.keys():
+            key = keys[revision]
+            if main_of(revision) > compacted or (
+                key and paged and revision in columns_at(paged, key, None, revision, 1).revisions
+            ):
+                raise DamagedError("the database is damaged: the row of a key is missing")
     return found
 
 

@@ -51,10 +51,11 @@ from twistedkv.storage.backend import (
 )
 from twistedkv.storage.checksums import record_checksum, verify_row, with_checksums
 from twistedkv.storage.columns import FIELDS
+from twistedkv.storage.mvcc.fetching import compacted_in
 from twistedkv.storage.paging import PAGE_BYTES, KeyColumns, Page, Visit
 from twistedkv.storage.previous import PreviousRow
 from twistedkv.storage.sql.checks.records import SUMS, read_records, read_sums, sum_of, sums_record
-from twistedkv.storage.sql.checks.rows import Gaps, add_checksums, check_entries, check_exist, unchecked
+from twistedkv.storage.sql.checks.rows import Gaps, add_checksums, check_entries, check_exist, check_previous, unchecked
 from twistedkv.storage.sql.commits import MARK, Commits, DatabaseChangedError
 from twistedkv.storage.sql.compaction import Compaction
 from twistedkv.storage.sql.dialect import NO_LIMIT, Dialect, SeekingDialect, disconnect
@@ -310,7 +311,9 @@ class SQLBackend:
     def previous_rows(self, revisions: Sequence[int]) -> dict[int, PreviousRow]:
         with self._connected() as connection:
             self._catch_up(connection, max(revisions, default=0))
-            return self._previous.find(connection, revisions)
+            found = self._previous.find(connection, revisions)
+            check_previous(self._dialect, connection, revisions, found, lambda: compacted_in(self))
+            return found
 
     def last_time(self) -> RevisionTime | None:
         with self._connected() as connection:

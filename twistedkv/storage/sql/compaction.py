@@ -4,16 +4,21 @@ from __future__ import annotations
 
 from sqlalchemy import BigInteger, Connection, Text, and_, bindparam, case, delete, func, or_, select, tuple_
 
+from twistedkv.storage.backend import DamagedError
 from twistedkv.storage.sql.dialect import SeekingDialect, constant
 from twistedkv.storage.sql.schema import DELETED, key_revisions, revisions
 
 STEP_BYTES = 64 << 20  # of the rows that one step examines; the database visits each page of those that it deletes
 STEP_KEYS = 5_000  # each takes about 10 µs, and may change a page of the index
+_NO_REASON, _CONFIRMED, _REFUTED = range(3)
+MISMATCH = "the database is damaged: key_revisions does not match the rows of a compaction"
 
 
 class Compaction:
     """The queries, built once. Of the rows that a step examines, only the last of each key can survive. So a step looks
     up each key once, however many rows it has, and may examine more rows if the previous step found few keys.
+
+    An entry is a reason to drop a row only if its own row confirms it, because nothing could verify a deleted row.
     """
 
     def __init__(self, dialect: SeekingDialect) -> None:
@@ -28,15 +33,24 @@ class Compaction:
         examined = and_(revision > after, revision <= stop)
         last = select(revisions.c.key, func.max(revision).label("revision")).where(examined)
         latest = last.group_by(revisions.c.key).subquery()
-        reason_to_drop = select(entry.revision).where(
+        row = revisions.alias("confirming").c
+        confirmation = select(constant(_CONFIRMED)).where(
+            row.revision == entry.revision,
+            row.key == latest.c.key,
+            or_(row.revision > latest.c.revision, row.tombstone),
+        )
+        verdict = func.coalesce(confirmation.correlate(key_revisions, latest).scalar_subquery(), constant(_REFUTED))
+        reason_to_drop = select(verdict).where(
             dialect.equal(entry.key, latest.c.key),
             entry.revision >= latest.c.revision,
             entry.revision <= compacted,
             or_(entry.revision > latest.c.revision, entry.value_bytes == constant(DELETED)),
         )
         # Unlike NOT EXISTS, this cannot become a join that reads all entries.
-        is_kept = reason_to_drop.limit(constant(1)).offset(constant(0)).scalar_subquery().is_(None)
-        self._kept = select(func.count(), dialect.joined(case((is_kept, latest.c.revision)), ","))
+        reason = reason_to_drop.limit(constant(1)).offset(constant(0)).scalar_subquery()
+        outcomes = (constant(_NO_REASON), latest.c.revision), (constant(_REFUTED), constant(-1))
+        outcome = case(*outcomes, value=func.coalesce(reason, constant(_NO_REASON)))  # runs the subquery only once
+        self._kept = select(func.count(), dialect.joined(outcome, ","))
 
         kept = dialect.numbers(bindparam("kept", type_=Text))
         dropped = and_(examined, revision.not_in(kept))
@@ -65,10 +79,13 @@ class Compaction:
             limit = max(1, rows * STEP_BYTES // size_bytes)
         bounds["stop"] = stop
         keys, kept = connection.execute(self._kept, bounds).one()
+        if kept and "-" in kept:
+            raise DamagedError(MISMATCH)
         self._rows_per_key = rows / keys
         survivors = kept.count(",") + 1 if kept else 0
         if survivors < rows:
             bounds["kept"] = kept or ""
-            connection.execute(self._unindex, bounds)
+            if connection.execute(self._unindex, bounds).rowcount != rows - survivors:
+                raise DamagedError(MISMATCH)
             connection.execute(self._drop, bounds)
         return rows - survivors, stop

@@ -29,7 +29,7 @@ from sqlalchemy import (
 )
 
 from twistedkv.slices import in_slices
-from twistedkv.storage.backend import FROM_KEY, MAX_MAIN, RevisionRow, main_of, pack
+from twistedkv.storage.backend import FROM_KEY, MAX_MAIN, DamagedError, RevisionRow, main_of, pack
 from twistedkv.storage.checksums import verified_entries, verified_rows
 from twistedkv.storage.paging import KeyColumns, Page, take_page
 from twistedkv.storage.previous import PreviousRow
@@ -48,6 +48,7 @@ _row, _entry, _time = revisions.c, key_revisions.c, revision_times.c
 _first, _last, _limit = (bindparam(name, type_=BigInteger) for name in ("first", "last", "limit"))
 _wanted: ColumnElement[Any] = bindparam("wanted", expanding=True)
 _size = func.length(_row.key) + func.length(_row.value)
+_is_tombstone = and_(_row.tombstone, _row.version == constant(0))  # so that one damaged field does not drop a row
 
 
 class _Repeated:
@@ -60,7 +61,7 @@ class _Repeated:
         )
 
     def run(self, connection: Connection, asked: Sequence[tuple[object, ...]]) -> list[Any]:
-        """Run it for all tuples. Returns the value of each term if the statement is a query."""
+        """Run it for all tuples. Returns the value of each term of a query, or else the row count of each statement."""
         answers: list[Any] = []
         for some in in_slices(asked, TERMS[-1]):
             count = next(count for count in TERMS if count >= len(some))
@@ -68,7 +69,7 @@ class _Repeated:
                 f"{name}_{n}": some[n % len(some)][at] for n in range(count) for at, name in enumerate(self._names)
             }
             result = connection.execute(self._statement(count), values)
-            answers += result.one()[: len(some)] if result.returns_rows else ()
+            answers += result.one()[: len(some)] if result.returns_rows else [result.rowcount]
         return answers
 
 
@@ -193,7 +194,8 @@ class PlainRowPages:
         self._scan = _in_order(small)
         self._rows = small.where(_row.revision.in_(_wanted)).order_by(_row.revision)
         self._large = select(*row_columns(version)).where(_row.revision == _first)
-        self._heads = _in_order(select(_row.revision, dialect.indexed(_row.key), _row.tombstone))
+        self._heads = _in_order(select(_row.revision, dialect.indexed(_row.key), _is_tombstone))
+        self._keys_of = _keys_of(dialect)
 
     def scan(self, connection: Connection, first: int, last: int, limit: int, limit_bytes: int) -> Page:
         parts = self._parts(connection, self._scan, first, last, limit)
@@ -204,7 +206,7 @@ class PlainRowPages:
     ) -> Page:
         def rows() -> Iterator[RevisionRow]:
             for part in self._parts(connection, self._heads, first, last, NO_LIMIT):
-                kept = _kept(connection, [head for head in part if head[0] <= compacted], last)
+                kept = _kept(connection, self._keys_of, [head for head in part if head[0] <= compacted], last)
                 yield from self._read(connection, [each for each, *_ in part if each > compacted or each in kept])
 
         return take_page(rows(), limit, limit_bytes)
@@ -237,12 +239,19 @@ class PlainRowPages:
         return next(verified_rows([row]))
 
 
-def _kept(connection: Connection, heads: Sequence[tuple[Any, ...]], last: int) -> set[int]:
+def _keys_of(dialect: Dialect) -> Query:
+    return select(_row.revision, dialect.indexed(_row.key)).where(_row.revision.in_(_wanted))
+
+
+def _kept(connection: Connection, keys_of: Query, heads: Sequence[tuple[Any, ...]], last: int) -> set[int]:
     """The puts among these rows (revision, key, tombstone) that no row up to ``last`` has replaced."""
     latest = {key: (revision, is_tombstone) for revision, key, is_tombstone, *_ in heads}
     puts = {key: revision for key, (revision, is_tombstone) in latest.items() if not is_tombstone}
     newest = _newest.run(connection, [(key, last) for key in puts])
-    return {revision for revision, found in zip(puts.values(), newest, strict=True) if (found or 0) <= revision}
+    replacing = {key: found for key, found in zip(puts, newest, strict=True) if (found or 0) > puts[key]}
+    if {key: revision for revision, key in _among(connection, keys_of, replacing.values()).values()} != replacing:
+        raise DamagedError(compaction.MISMATCH)
+    return {revision for key, revision in puts.items() if key not in replacing}
 
 
 class PlainCompaction:
@@ -250,7 +259,8 @@ class PlainCompaction:
 
     def __init__(self, dialect: Dialect) -> None:
         self._dialect = dialect
-        self._heads = _in_order(select(_row.revision, dialect.indexed(_row.key), _row.tombstone, _size))
+        self._heads = _in_order(select(_row.revision, dialect.indexed(_row.key), _is_tombstone, _size))
+        self._keys = _keys_of(dialect)
         self._drop = delete(revisions).where(_row.revision.in_(_wanted))
 
     def step(self, connection: Connection, compacted: int, after: int, limit: int) -> tuple[int, int]:
@@ -263,10 +273,12 @@ class PlainCompaction:
             stop, size_bytes = part[-1][0] if part else stop, size_bytes + sum(head[-1] for head in part)
             if len(part) < count or stop == compacted:
                 break
-        kept = _kept(connection, heads, compacted)
+        kept = _kept(connection, self._keys, heads, compacted)
         dropped = {revision: key for revision, key, *_ in heads if revision not in kept}
         last_dropped = {key: revision for revision, key in dropped.items()}
-        _unindex.run(connection, [(key, after, revision) for key, revision in last_dropped.items()])
+        spans = [(key, after, revision) for key, revision in last_dropped.items()]
+        if sum(_unindex.run(connection, spans)) != len(dropped):
+            raise DamagedError(compaction.MISMATCH)
         for some in in_slices(list(dropped), ROWS_PER_SELECT):
             connection.execute(self._drop, {"wanted": some})
         return len(dropped), stop if heads else 0
@@ -276,7 +288,7 @@ class PlainPreviousRows:
     """Finds the keys of the rows, then their previous entries, and then the lengths of those."""
 
     def __init__(self, dialect: Dialect) -> None:
-        self._keys = select(_row.revision, dialect.indexed(_row.key)).where(_row.revision.in_(_wanted))
+        self._keys = _keys_of(dialect)
         self._puts = select(_row.revision, func.length(_row.value)).where(_row.revision.in_(_wanted), ~_row.tombstone)
 
     def find(self, connection: Connection, wanted: Sequence[int]) -> dict[int, PreviousRow]:

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from functools import cache
 
 from sqlalchemy import BigInteger, Connection, LargeBinary, bindparam, func, select, update
 
 from twistedkv.slices import in_slices
-from twistedkv.storage.backend import SUB_MASK, DamagedError, RevisionRow, last_of, main_of
+from twistedkv.storage.backend import SUB_MASK, DamagedError, RevisionRow, last_of, main_of, pack
 from twistedkv.storage.checksums import with_checksums
 from twistedkv.storage.mvcc.store import META_COMPACTED, META_LIVE
+from twistedkv.storage.previous import PreviousRow
 from twistedkv.storage.sql.dialect import Dialect
 from twistedkv.storage.sql.schema import entries_of_rows, key_revisions, revisions
 
@@ -63,6 +65,35 @@ def check_exist(connection: Connection, wanted: Sequence[int]) -> None:
     for some in in_slices(wanted, _REVISIONS_PER_SELECT):
         if connection.execute(select(func.count()).where(_row.revision.in_(some))).scalar_one() != len(some):
             raise DamagedError("the database is damaged: the row of a key is missing")
+
+
+def check_previous(
+    dialect: Dialect,
+    connection: Connection,
+    wanted: Sequence[int],
+    found: Mapping[int, PreviousRow],
+    compacted: Callable[[], int],
+) -> None:
+    """Raise :class:`DamagedError` if the rows contradict what ``key_revisions`` has given as their previous rows.
+
+    A checksum would not show that the right entry was passed over, but the versions do, except before a deletion.
+    """
+    query = select(*_row["revision", "key", "version"]).where(_row.revision.in_(bindparam("some", expanding=True)))
+    parts = in_slices(sorted({*wanted, *(row.revision for row in found.values())}), _REVISIONS_PER_SELECT)
+    heads = {row[0]: row[1:] for some in parts for row in dialect.rows(connection, query, {"some": some})}
+    compacted = cache(compacted)
+    for later in heads.keys() & wanted:
+        key, version = heads[later]
+        old = found[later].revision if later in found else None
+        if old is None:
+            is_plausible = version == 1 or main_of(later) <= compacted()
+        else:
+            is_plausible = heads[old][0] == key and version in (0, 1, heads[old][1] + 1)
+        if not is_plausible:  # a transaction may have changed the key twice, so search without the index
+            before = select(_row.revision, _row.tombstone).where(_row.key == key, _row.revision < pack(main_of(later)))
+            row = connection.execute(before.order_by(_row.revision.desc()).limit(1)).first()
+            if old != (row.revision if row and not row.tombstone else None):
+                raise DamagedError(f"the database is damaged: key_revisions is wrong before revision {main_of(later)}")
 
 
 def unchecked(connection: Connection, rows: Sequence[RevisionRow]) -> list[RevisionRow]:
