@@ -1,0 +1,46 @@
+"""Healing on every database server."""
+
+from __future__ import annotations
+
+from tests.support.clustercase import QUICK
+from tests.support.encryption import OLD, write_keys
+from tests.support.servers.cluster import until
+from tests.support.servers.processes import TwistedkvProcess
+from twistedkv.pb import rpc_pb2 as pb
+
+
+class HealingCases:
+    """A mixin for a ``ServerCase`` that has the ``url()`` of a database, and can ``execute()`` a statement there."""
+
+    def heal(self, *options: str) -> str:
+        """Damage one of two members while the other one is down, and then start that one. Returns the log."""
+        cluster = self.cluster_of(TwistedkvProcess, TwistedkvProcess, options=QUICK)
+        member, other = cluster.members
+        member.options += (f"--storage={self.url()}", "--snapshot-count=5", write_keys(self.directory / "keys", OLD))
+        other.options += options
+        cluster.start()
+        client = self.client(member)
+        for number in range(20):
+            request = pb.PutRequest(key=b"key", value=b"%d" % number)
+            until("the value is written", lambda request=request: client.call(request).code == 0)
+        member.stop()
+        other.stop()
+        self.execute("UPDATE revisions SET value = '9000'")
+        rows = self.execute("SELECT count(*) FROM revisions")
+        member.spawn()
+        until("it waits", lambda: "waiting for the data from the leader" in member.log_since())
+        self.assertEqual(self.execute("SELECT count(*) FROM revisions"), rows)
+        other.start()
+        member.wait_until_ready()
+        member.restart()
+        answer = self.client(member).call(pb.RangeRequest(key=b"key")).message
+        self.assertEqual([pair.value for pair in answer.kvs], [b"19"])
+        return member.log_since()
+
+    def test_snapshot(self) -> None:
+        """The tables stay until another member has sent the data, because they may be the last copy."""
+        self.assertIn("received a snapshot", self.heal("--snapshot-count=5"))
+
+    def test_entries(self) -> None:
+        """The same holds if the other member sends its whole log."""
+        self.assertIn("received the beginning of the log", self.heal())
