@@ -285,7 +285,7 @@ class Executor:
     def _large_pair(self, key: bytes, pair: bytes | Evicted) -> Steps[list[bytes]]:
         """The response for a single key. If its value was evicted it is cached again, as it may be read often."""
         if isinstance(pair, Evicted):
-            revision, pair = pair.revision, (yield from pair_of(pair))
+            revision, pair = pair.revision, (yield from pair_of(pair, key))
             self.store.index.admit(key, revision, pair)
         return [one_pair_body(pair)]
 
