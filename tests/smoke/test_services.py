@@ -14,6 +14,7 @@ from twisted.internet import reactor  # noqa: TID251 - trial's
 from twisted.internet.defer import CancelledError, Deferred, fail, maybeDeferred
 from twisted.trial.unittest import TestCase
 
+from tests.support.encryption import NEW, write_keys
 from twistedkv import embed
 from twistedkv.app.service import MemberService
 
@@ -28,6 +29,8 @@ CHILDREN = [
     "tasks",
     "certificate-register",
     "audit-log",
+    "encryption",
+    "shipping",
     "client-ports",
     "leadership",
     "backup",
@@ -51,6 +54,7 @@ class ServiceTests(TestCase):
     def member(self, **options: embed.Value | None) -> MemberService:
         directory = Path(self.mktemp()).resolve()
         (directory / "backups").mkdir(parents=True)
+        write_keys(directory / "key", NEW)
         defaults: dict[str, embed.Value] = {
             "data_dir": directory / "data",
             "storage": "memory:",
@@ -60,6 +64,7 @@ class ServiceTests(TestCase):
             "listen_client_urls": "http://127.0.0.1:0",
             "listen_peer_urls": "http://127.0.0.1:0",
             "backup_dir": directory / "backups",
+            "encryption_key_file": directory / "key",
         }
         member = embed.member(**defaults | options)
         self.addCleanup(member.stopService)
