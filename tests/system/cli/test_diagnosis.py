@@ -2,15 +2,42 @@
 
 from __future__ import annotations
 
+import json
+
 from tests.support.clients.twistedkvctl import CommandCase
 from tests.support.commands.operations import DiagnosisScenarios, ctl
+from tests.support.encryption import NEW, write_keys
 from tests.support.servers.cluster import until
+from tests.support.servers.owncertificates import OwnCertificatesProcess
 from tests.support.servers.processes import TwistedkvProcess
 from twistedkv.pb.rpc_pb2 import PutRequest
 
 
 class DiagnosisTests(DiagnosisScenarios, CommandCase):
     kind = TwistedkvProcess
+
+    def test_production(self) -> None:
+        """doctor --production names the options that a member lacks, and no longer when the member has them."""
+        self.server = server = OwnCertificatesProcess(self.directory / "member")
+        self.addCleanup(server.kill9)
+        key, backups = self.path("key"), self.path("backups")
+        write_keys(key, NEW)
+        backups.mkdir()
+        options = {"--backup-dir": backups, "--auto-compaction-retention": "168h", "--encryption-key-file": key}
+        remedies = {*options, "auth enable", "member invite"}
+
+        def advised() -> set[str]:
+            found = json.loads(self.run_command("doctor", "--production", "-w", "json", status=1).stdout)
+            self.assertEqual([each["level"] for each in found if "renew" in each["text"]], ["ok"], found)
+            problems = [each["advice"] for each in found if each["level"] == "problem"]
+            return {remedy for remedy in remedies if any(remedy in advice for advice in problems)}
+
+        server.start()
+        self.assertEqual(advised(), remedies)
+        server.stop()
+        server.options = tuple(f"{name}={value}" for name, value in options.items())
+        server.start()
+        self.assertEqual(advised(), {"auth enable", "member invite"})
 
     def test_check(self) -> None:
         """The check prints each measurement, exits with the status of its verdict, and deletes its keys."""
