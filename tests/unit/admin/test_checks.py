@@ -8,28 +8,17 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.support.facts import member, probe_of
 from twistedkv.admin.checks import MAX_WAITING_BYTES, MAX_WAITING_ROWS, Level, examine
 from twistedkv.admin.facts import ClusterFacts, MemberFacts
 from twistedkv.admin.probe import STANDBY_WAITS, Metrics, Probe, skew_s
 from twistedkv.client.transport.endpoints import Endpoint
 from twistedkv.errors import DATABASE_FAILS, LOG_FAILS, MEMBER_WAITS
-from twistedkv.pb.rpc_pb2 import CORRUPT, NOSPACE, AlarmMember, DowngradeInfo, ResponseHeader, StatusResponse
+from twistedkv.pb.rpc_pb2 import CORRUPT, NOSPACE, AlarmMember, DowngradeInfo, ResponseHeader
 from twistedkv.server.persistence.database import BACKLOG_BYTES, BACKLOG_ROWS
 
 _NOW = datetime(2026, 1, 2, tzinfo=UTC)
 _SYNC = "etcd_disk_wal_fsync_duration_seconds"
-
-
-def probe_of(metrics: dict[str, float]) -> Probe:
-    """The response of a server with these values, by name and labels."""
-    return Probe(Metrics("".join(f"{name} {value}\n" for name, value in metrics.items())))
-
-
-def member(number: int, probe: Probe | None = None, **status: Any) -> MemberFacts:
-    """A healthy member of a cluster that the first one leads."""
-    answer = StatusResponse(**{"version": "3.5.33", "leader": 1, "dbSize": 1000, "dbSizeInUse": 900, **status})
-    endpoints = [Endpoint.parse("https://10.0.0.1:2379")]
-    return MemberFacts(f"m{number}", number, endpoints=endpoints, status=answer, probe=probe or probe_of({}))
 
 
 class CheckTests(SynchronousTestCase):

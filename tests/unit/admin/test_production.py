@@ -5,7 +5,7 @@ from datetime import UTC, datetime
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.unit.admin.test_checks import member, probe_of
+from tests.support.facts import member, probe_of
 from twistedkv.admin.facts import ClusterFacts, Level
 from twistedkv.admin.probe import STANDBY_WAITS
 from twistedkv.admin.production import examine_production

@@ -1,0 +1,22 @@
+"""What doctor would find out about members, without any members."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from twistedkv.admin.facts import MemberFacts
+from twistedkv.admin.probe import Metrics, Probe
+from twistedkv.client.transport.endpoints import Endpoint
+from twistedkv.pb.rpc_pb2 import StatusResponse
+
+
+def probe_of(metrics: dict[str, float]) -> Probe:
+    """The response of a server with these values, by name and labels."""
+    return Probe(Metrics("".join(f"{name} {value}\n" for name, value in metrics.items())))
+
+
+def member(number: int, probe: Probe | None = None, **status: Any) -> MemberFacts:
+    """A healthy member of a cluster that the first one leads."""
+    answer = StatusResponse(**{"version": "3.5.33", "leader": 1, "dbSize": 1000, "dbSizeInUse": 900, **status})
+    endpoints = [Endpoint.parse("https://10.0.0.1:2379")]
+    return MemberFacts(f"m{number}", number, endpoints=endpoints, status=answer, probe=probe or probe_of({}))
