@@ -73,7 +73,7 @@ COMMANDS: Final = {
         "services.render:render_command", "Write a file from a template, and keep it current.", _SERVICES
     ),
     "run": LazyCommand("services.run:run", "Run a program with keys as its environment variables.", _SERVICES),
-    "snapshot": LazyCommand("admin.snapshot:snapshot", "Save, inspect and restore snapshots.", _BACKUP),
+    "snapshot": LazyCommand("admin.snapshot:snapshot", "Save, list, inspect and restore snapshots.", _BACKUP),
     "hashkv": LazyCommand(
         "admin.snapshot:hashkv", "Print the hash of the keys and their history in a snapshot.", _BACKUP
     ),
