@@ -45,7 +45,7 @@ class Source:
     """A store with write-behind and compaction; its storage thread runs on request. Stands in for a MemberState."""
 
     def __init__(self) -> None:
-        self.clock, self.database = Clock(), self
+        self.clock, self.database, self.keyring = Clock(), self, None
         self.wall_s = self.clock.seconds
         self.worker = SteppedWorker()
         self.backend = MemoryBackend()
