@@ -15,7 +15,7 @@ from twistedkv.app.data.urls import open_backend
 from twistedkv.storage.backend import BackendError, Batch, DatabaseUnavailableError, pack
 from twistedkv.storage.contract import EVERYTHING, put
 from twistedkv.storage.mysql import owner
-from twistedkv.storage.mysql.dialect import MySQL
+from twistedkv.storage.mysql.dialect import MySQL, ReplacedError
 from twistedkv.storage.mysql.url import parse
 from twistedkv.storage.sql.commits import MARK
 from twistedkv.storage.sql.schema import metadata
@@ -42,7 +42,7 @@ class DialectTests(OnMySQL, SynchronousTestCase):
         for url, remedy in (
             (self.storage, "ALTER TABLE bucket_meta ENGINE = InnoDB"),
             (f"{self.storage}x", "CREATE DATABASE"),
-            (self.storage.replace("@", f":secret@{dead},"), "check user and password"),
+            (self.storage.replace("@", f":secret@{dead},"), "--storage-password-command"),
             (f"mysql://root:secret@tcp({dead})/db", "check host and port"),
         ):
             (line,) = refusal(url).splitlines()
@@ -111,7 +111,7 @@ class DialectTests(OnMySQL, SynchronousTestCase):
             backend.size()
         self.patch(owner, "SILENCE_S", 3_600)
         self.assertRaises(BackendError, former.size)
-        self.assertRaises(BackendError, former.scan, 0, EVERYTHING, 9)
+        self.assertRaises(ReplacedError, former.scan, 0, EVERYTHING, 9)
 
     def test_reader(self) -> None:
         """A reader sees one moment, and finds the index sound, also with a long key."""
