@@ -82,7 +82,8 @@ test-lowest: .venv/.lowest ## Run the tests in memory on the lowest declared ver
 	.venv/lowest/bin/python -m twisted.trial -j 2 tests.system.client.test_openssl tests.unit
 
 coverage: .venv/.dev ## Demand full branch coverage of Raft, the state machine and the WAL's format.
-	$(PY) -m coverage run -m twisted.trial tests.unit.raft tests.unit.state tests.unit.storage.wal
+	$(PY) -m coverage run -m twisted.trial tests.unit.raft tests.unit.state tests.unit.storage.wal \
+		tests.unit.storage.encryption.test_formats
 	$(PY) -m coverage report
 
 etcd: .venv/.dev ## Build the releases of etcd that tests and benchmarks compare with, once. Needs Go.
