@@ -30,7 +30,7 @@ class EncryptionTests(EncryptionCase):
         self.assert_has(member, "plain", "old", "new")
 
     def test_backups(self) -> None:
-        """Snapshots and changes hide their secrets, and a restore has the data and the CA."""
+        """Snapshots and changes hide their secrets, and a restore has the data and the CA, also after a new key."""
         backups, option = self.directory / "backups", self.keys(OLD)
         backups.mkdir()
         member = TwistedkvProcess(self.directory / "first", None, (option, f"--backup-dir={backups}"))
@@ -39,6 +39,10 @@ class EncryptionTests(EncryptionCase):
         ensure_certificates(authority)
         member.start()
         until("there is a snapshot", lambda: "wrote a backup" in member.log_since())
+        before = member.log_bytes
+        self.keys(NEW, OLD)
+        until("the new key has a snapshot", lambda: "wrote a backup" in member.log_since(before))
+        self.keys(NEW)
         self.write_secrets(member, "shipped")
         self.tkv("snapshot", "save", self.directory / "saved", f"--endpoints={member.endpoint}", option)
         member.stop()
@@ -52,6 +56,7 @@ class EncryptionTests(EncryptionCase):
         self.assertEqual(files_with(self.directory, *SECRETS) + files_with(backups, key.splitlines()[1]), [])
         restored.start()
         self.assert_has(restored, "shipped")
+        self.assertNotIn("encrypting all data", restored.log_since())
 
     def test_a_snapshot_from_the_leader(self) -> None:
         """A member that is too far behind installs one by way of encrypted files, and again after values were moved."""

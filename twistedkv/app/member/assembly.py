@@ -184,10 +184,12 @@ async def start_member(
         tree.add("audit-log", audit_log := AuditLogService(config.audit_log, StorageWorker(reactor)))
         audit = Audit(metrics, applier, audit_log.write, wall_time)
         find_authors = partial(audit_log.find_authors, created_s=recorded_since_s(config.data_dir) or wall_time())
+    backup = AutoBackup(member, StorageWorker(reactor)) if config.backup_dir else None
     if isinstance(contents.backend, EncryptedBackend):
         tree.add("encryption", changer := KeyChanger(member, contents.backend, StorageWorker(reactor)))
         metrics.include(changer)
-    backup = AutoBackup(member, StorageWorker(reactor)) if config.backup_dir else None
+        if backup is not None:
+            changer.on_changed.append(backup.key_changed)
     if backup is not None:  # before the ports, so that it stops after the last write
         tree.add("shipping", shipper := Shipper(member, StorageWorker(reactor), backup.check_changes))
         metrics.include(shipper)

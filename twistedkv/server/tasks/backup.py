@@ -73,6 +73,7 @@ class AutoBackup(PeriodicTask, Collector):
         self._archive = Archive(config.backup_dir, member.state.database.keyring, config.own_certificates_directory)
         self._place = self._archive.place
         self._doubts = 0  # calls of check_changes() that are not settled yet
+        self._wanted_key = self._written_key = ""  # IDs of encryption keys: see key_changed(), and of the last backup
         self._running_backup: Deferred[None] = succeed(None)  # the current or last call of _back_up_if_due()
         self._has_listed = False  # whether the directory could be read since the start
         self._started_s = self._began_s = 0.0  # the start of the member, and of the current backup
@@ -115,6 +116,15 @@ class AutoBackup(PeriodicTask, Collector):
         if self.running:
             self.check()
 
+    def key_changed(self, key: str) -> None:
+        """Write a backup out of turn, so that the newest moment can be restored with this key alone.
+
+        Each member does so, because another one may have shipped changes with a former key until now.
+        """
+        self._wanted_key = key
+        if self.running:
+            self.check()
+
     def collect(self) -> Iterator[Metric]:
         """The metrics; the time is that of the newest backup in the directory, whichever member wrote it."""
         for name, text, value in (
@@ -136,9 +146,12 @@ class AutoBackup(PeriodicTask, Collector):
             now_s = self._wall_s()
             self._newest, self._newest_bytes = await self._worker.run(self._find_newest, now_s, series)
             is_due = self._newest is None or self._newest.taken_s // self._every_s < now_s // self._every_s
+            if self._newest is not None and not is_due:
+                is_due = not await self._worker.run(self._has_base, self._newest)
             doubts = self._doubts
-            if (is_due and self._has_turn()) or (doubts and await self._worker.run(self._has_gap, series)):
-                await self._back_up()
+            lacks_key = self._wanted_key not in ("", self._written_key)
+            if lacks_key or (is_due and self._has_turn()) or (doubts and await self._worker.run(self._has_gap, series)):
+                await self._back_up(series)
             elif not is_due:
                 self._logged.clear()
             self._doubts -= doubts
@@ -164,10 +177,13 @@ class AutoBackup(PeriodicTask, Collector):
         elapsed_s = min(self._wall_s() % self._every_s, self._clock.seconds() - self._started_s)
         return elapsed_s >= self._every_s * before / (2 * len(members))
 
-    async def _back_up(self) -> None:
-        data_dir = self._config.data_dir
+    async def _back_up(self, series: str) -> None:
+        data_dir, applier = self._config.data_dir, self._state.applier
         began_s = self._clock.seconds()
+        _, pieces = await self._worker.run(self._archive.changes, series, applier.applied_index + 1)
         await self._reads.until_readable()  # a follower may be behind
+        if pieces and pieces[-1].last > applier.applied_index:
+            return  # the cluster has gone back in time, and the shipper is about to begin a new series
         if self._newest is not None:
             # Its writer may have been killed before it pruned, and the directory may be too full for another one.
             with suppress(BackupError):  # reported below if it lasts
@@ -178,11 +194,12 @@ class AutoBackup(PeriodicTask, Collector):
             copy = await copy_state(self._state, data_dir, lambda: bool(self.running), pause_s=PAUSE_S)
         if copy is None:
             return
+        key = self._archive.keyring.current if self._archive.keyring else ""
         try:
             backup, size = await self._worker.run(self._write, copy, taken_s, self._wall_s())
         finally:
             copy.discard(self._state.database)
-        self._newest, self._newest_bytes = backup, size
+        self._newest, self._newest_bytes, self._written_key = backup, size, key
         self._took_s = self._clock.seconds() - began_s
         _log.info(
             "wrote a backup of revision {revision} to {path}, {size} bytes",
@@ -214,6 +231,10 @@ class AutoBackup(PeriodicTask, Collector):
             if is_past and (size := self._place.size(each.name)) is not None:  # or another member has just replaced it
                 return each, size
         return None, 0
+
+    def _has_base(self, backup: Backup) -> bool:
+        """Whether changes can continue it. A member of an earlier release writes no base, and may always be first."""
+        return any(each.snapshot == backup.name for each in self._archive.bases(backup.series))
 
     def _has_gap(self, series: str) -> bool:
         return any(not span.snapshots or not span.start.last for span in spans_of(self._archive, series)[-1:])

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Final
 
 from prometheus_client.metrics_core import Metric
@@ -27,6 +27,7 @@ FILE_S: Final = 2.0  # between two readings of the keys
 COMMAND_S: Final = 60.0  # the same for a command, which may call a service that charges for it
 PAUSE_S: Final = 0.02  # between two steps, which take about as long
 WAIT_S: Final = 0.5
+RETRY_S: Final = 60.0  # after erasing has failed; each attempt may hold up requests
 
 _log = Logger()
 
@@ -36,13 +37,18 @@ class KeyChanger(PeriodicTask, Collector):
 
     Args:
         worker: a thread for reading the keys.
+
+    Attributes:
+        on_changed: called with the ID of a key when existing data has got it.
     """
 
     def __init__(self, member: Member, backend: EncryptedBackend, worker: StorageWorker) -> None:
         super().__init__(member.reactor, COMMAND_S if member.config.encryption_key_command else FILE_S)
         self._config, self._clock, self._state, self._wal = member.config, member.reactor, member.state, member.wal
         self._backend, self._keyring, self._worker = backend, backend.keyring, worker
+        self.on_changed: list[Callable[[str], None]] = []
         self._changing: Deferred[None] = succeed(None)
+        self._retry_s = 0.0
         self._unreadable, self._unchanged = RepeatedError(), RepeatedError()
 
     @property
@@ -78,20 +84,29 @@ class KeyChanger(PeriodicTask, Collector):
     async def _change(self, reads_keys: bool) -> None:
         if reads_keys:
             await self._read_keys()
-        if not self.is_pending:
+        if not self.is_pending or self._clock.seconds() < self._retry_s:
             return
         backend, run, key = self._backend, self._state.database.run, self._keyring.current
+        is_new = self._state.applier.store.revision == 1 and not reads_keys  # a first start
         if not self._unchanged.text:
             _log.info("encrypting all data with the key {key}", key=key)
         while not await run(lambda _: backend.rewrite_some()):
             await deferLater(self._clock, PAUSE_S)
         await self._drop_old_log()
-        while not await run(lambda _: backend.erase_some()):
-            await deferLater(self._clock, WAIT_S)
+        try:
+            while not await run(lambda _: backend.erase_some()):
+                await deferLater(self._clock, WAIT_S)
+        except BackendError:
+            self._retry_s = self._clock.seconds() + RETRY_S
+            raise
         while not await run(lambda _: self._finish()):  # a server may have lost steps
             pass
         self._unchanged.clear()
         _log.info("all data is encrypted with the key {key}; only older backups need other keys", key=key)
+        for path in sorted(self._config.data_dir.glob("*.damaged-*")):
+            _log.warn("{path} still has a former key or none; delete it", path=str(path))
+        for each in () if is_new else self.on_changed:
+            each(key)
 
     def _finish(self) -> bool:
         if is_done := self._backend.rewrite_some():

@@ -197,7 +197,7 @@ class AutoBackupTests(WiredCase):
             self.errors,
             [
                 f"the automatic backup failed: {self.shared}: No such file or directory; "
-                "create the directory, or mount its file system"
+                "check its name, create the directory, or mount its file system"
             ],
         )
         self.assertGreater(self.value(task, "failures_total"), 1)
@@ -247,6 +247,7 @@ class AutoBackupTests(WiredCase):
         task = AutoBackup(alone.member, thread)  # type: ignore[arg-type]
         task.startService()
         thread.step()  # looks at the directory
+        thread.step()  # and at its changes
         thread.step()  # checks the space
         self.until(lambda: thread.queue)
         self.assertEqual(len(thread.queue), 1)  # the copy is complete

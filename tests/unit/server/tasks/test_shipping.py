@@ -260,6 +260,20 @@ class ShippingTests(WiredCase):
         self.assertEqual((self.restored(), len(self.spans())), (self.state(), 1))
         self.assertIn("exact times", self.restore("--at", time).output)
 
+    def test_a_restart_keeps_exact_times(self) -> None:
+        """A log that begins before the oldest piece is not shipped again, which would hide the times of changes."""
+        alone = self.started(1, backup_every="20s", backup_keep="1")
+        for _ in range(4):
+            self.put(1, 11.0)
+        self.run_for(21 - self.clock.seconds() % 20)
+        self.put(1)
+        time, state = self.now(), self.state()
+        self.put(1)
+        self.stop(alone)
+        self.restart(alone)
+        self.put(1, 12.0)
+        self.assertEqual(self.restored("--at", time), state)
+
     def test_a_place_that_hangs(self) -> None:
         """Clients are served, another member ships their changes, and a stop does not wait for long."""
         leader = self.started()
@@ -324,6 +338,23 @@ class ShippingTests(WiredCase):
         self.assertIn("--series", self.refused("--rev", "2"))
         self.assertEqual(self.restored("--series", old["series"]), state)
 
+    def test_no_snapshot_in_another_history(self) -> None:
+        """A member that has gone back in time writes no snapshot before it has a series of its own."""
+        self.started(1)
+        self.put(5, 11.0)
+        state, (old,) = self.state(), self.spans()
+        self.stop(self.leader())
+        self.run_for(25.0)
+        self.directory = Path(self.mktemp())
+        (alone,) = self.cluster(1, backup_dir=str(self.place), backup_every="20s", **OPTIONS)
+        self.done(self.leader().propose(level_entry(2, old["series"])))
+        self.put(2)
+        backup = AutoBackup(alone.member, HeldWorker())  # it is quicker than the shipper
+        backup.startService()
+        self.run_for(2.0)
+        backup.stopService()
+        self.assertEqual((self.spans(), self.restored()), ([old], state))
+
     def test_different_moments_are_different_clusters(self) -> None:
         """Members that were restored to different moments by mistake cannot form a cluster."""
         self.started(1)
@@ -344,6 +375,16 @@ class ShippingTests(WiredCase):
         self.run_for(11.0)
         content = b"".join(gzip.decompress(each.read_bytes()) for each in self.pieces())
         self.assertEqual((b"the-token" in content, b"like a login" in content), (False, True))
+
+    def test_snapshots_of_an_earlier_release(self) -> None:
+        """They have no base, so they do not take the place of those from which changes can be restored."""
+        self.started(1, backup_every="2m")
+        self.put(1, 11.0)
+        for base in self.place.glob("changes/*/base-*"):
+            base.unlink()
+        self.run_for(7.0)
+        self.put(1, 11.0)
+        self.assertEqual(self.restored(), self.state())
 
     def test_old_changes_are_deleted(self) -> None:
         """The changes before the oldest snapshot go with the older snapshots, and the rest is one span."""

@@ -1,0 +1,16 @@
+"""Members with their data in PostgreSQL, where a damaged database cannot be set aside."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from tests.postgresql.membercase import LogInStorageCase
+from tests.support.servers.healing import HealingCases
+from tests.support.servers.postgresql import connect
+
+
+class HealingTests(HealingCases, LogInStorageCase):
+    def execute(self, statement: str) -> list[tuple[Any, ...]]:
+        with connect(self.database.url) as connection:
+            cursor = connection.execute(statement)
+            return cursor.fetchall() if cursor.description else []
