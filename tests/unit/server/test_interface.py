@@ -18,7 +18,7 @@ from twistedkv.server.core import proposals
 from twistedkv.server.lease.primary import PrimaryLessor
 from twistedkv.server.member import Member
 from twistedkv.server.persistence import database as persistence
-from twistedkv.storage.backend import BackendError
+from twistedkv.storage.backend import BackendError, pack
 
 
 class SeamTests(MemberCase):
@@ -81,7 +81,7 @@ class SeamTests(MemberCase):
         self.clock.advance(0)
         self.assertEqual(self.successResultOf(self.read_all(member)), 1)
         self.assertEqual(len(self.successResultOf(member.state.database.run(lambda backend: backend.rows([])))), 0)
-        self.assertEqual(self.successResultOf(member.state.database.fetch([1])), {})
+        self.assertEqual(list(self.successResultOf(member.state.database.fetch([pack(2)]))), [pack(2)])
 
     def test_watchers_wait_for_a_failing_database(self) -> None:
         """If the database cannot be read, watchers of old revisions wait, and the member continues."""
