@@ -29,6 +29,7 @@ from twistedkv.app.member.certificates import CertificatesService
 from twistedkv.app.member.directory import DataDirectoryService
 from twistedkv.app.pki.authority import CertificateFileError
 from twistedkv.app.pki.automatic import explain_certificates
+from twistedkv.app.platform import Platform
 from twistedkv.app.tree import OrderedMultiService
 from twistedkv.config.addresses import is_local
 from twistedkv.config.options import Config
@@ -39,12 +40,12 @@ from twistedkv.reactor import Reactor
 from twistedkv.server.auth.tokens import TokenOptionError
 from twistedkv.server.bootstrap.founding import BootstrapError
 from twistedkv.server.etcdfiles.database import SnapshotDamagedError
-from twistedkv.server.waiters import DeferredGroup
 from twistedkv.state.auth.store import ROOT
 from twistedkv.storage.backend import BackendError, DamagedError, DatabaseInUseError, DatabaseUnavailableError
 from twistedkv.storage.mvcc.fetching import RowsGoneError
 from twistedkv.storage.wal.base import WALUnavailableError
 from twistedkv.storage.wal.files import WALDamagedError, WALError
+from twistedkv.waiting.deferreds import DeferredGroup
 
 if TYPE_CHECKING:
     from twistedkv.app.member.ports import ClientPorts
@@ -89,7 +90,7 @@ class _Phase(Enum):
 
 
 OnFailure = Callable[[BaseException], None]
-Assemble = Callable[[OrderedMultiService, Config, Reactor, Callable[[], None], OnFailure], Awaitable[None]]
+Assemble = Callable[[OrderedMultiService, Config, Platform, Callable[[], None], OnFailure], Awaitable[None]]
 
 
 def assemble_member(*arguments: Any, **options: Any) -> Awaitable[None]:
@@ -112,13 +113,17 @@ class MemberService(OrderedMultiService):
     Args:
         reactor: the reactor; see :func:`use_monotonic_time`.
         assemble: adds and starts the children after ``certificates``.
+        platform: the machine; the real one by default.
     """
 
-    def __init__(self, config: Config, reactor: object, assemble: Assemble = assemble_member) -> None:
+    def __init__(
+        self, config: Config, reactor: object, assemble: Assemble = assemble_member, platform: Platform | None = None
+    ) -> None:
         super().__init__()
         self.config = config
         self._reactor = cast(Reactor, reactor)  # type checkers see twisted.internet.reactor as a module
         self._assemble = assemble
+        self._platform = platform or Platform(self._reactor)
         self._starting: Deferred[None] = succeed(None)
         self._phase = _Phase.STOPPED
         self._failure: BaseException | None = None  # why the phase is FAILED
@@ -227,7 +232,7 @@ class MemberService(OrderedMultiService):
         """Start the remaining children. A standby that cannot take over stops them, and waits again."""
         while True:
             try:
-                return await self._assemble(self, certificates.config, self._reactor, self._begin_waiting, self._halt)
+                return await self._assemble(self, certificates.config, self._platform, self._begin_waiting, self._halt)
             except Exception as error:
                 await self.stop_children(after=certificates)
                 if self.config.standby and isinstance(error, DatabaseInUseError):

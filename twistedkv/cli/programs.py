@@ -17,8 +17,8 @@ from twisted.internet.task import deferLater
 from twisted.python.failure import Failure
 
 from twistedkv.cli.failures import CommandError
-from twistedkv.client.concurrency.task import first_of
 from twistedkv.reactor import Reactor
+from twistedkv.waiting.deferreds import first_of
 
 KILL_AFTER_S: Final = 5
 STOP_SIGNALS: Final = (signal.SIGTERM, signal.SIGINT, signal.SIGQUIT)

@@ -23,7 +23,7 @@ from twistedkv.client.transport.endpoints import Endpoint
 from twistedkv.console.health import Health, alarms_of, health_of
 from twistedkv.errors import KVError
 from twistedkv.pb import rpc_pb2 as pb
-from twistedkv.server.waiters import DeferredGroup
+from twistedkv.waiting.deferreds import DeferredGroup
 
 INTERVAL_S: Final = 2.0  # while a page shows the plots
 IDLE_INTERVAL_S: Final = 30.0

@@ -1,4 +1,4 @@
-"""Callers that wait: for a log entry or an index to be applied, or for another event."""
+"""Callers that wait for a log entry or an index to be applied."""
 
 from __future__ import annotations
 
@@ -8,7 +8,6 @@ from itertools import count
 from typing import Any, Final, Generic, Protocol, TypeVar
 
 from twisted.internet.defer import Deferred
-from twisted.python.failure import Failure
 
 from twistedkv.pb.rpc_pb2 import PutRequest
 from twistedkv.state.apply import Applier
@@ -46,33 +45,6 @@ class DeferredWaiter(Generic[T]):
         self.deferred: Deferred[T] = Deferred()
         self.reply = self.deferred.callback
         self.fail = self.deferred.errback
-
-
-class DeferredGroup(Generic[T]):
-    """Deferreds that wait for the same event. A Deferred that is cancelled leaves the group."""
-
-    def __init__(self) -> None:
-        self._waiting: dict[Deferred[T], None] = {}  # in order
-
-    def __len__(self) -> int:
-        return len(self._waiting)
-
-    def add(self) -> Deferred[T]:
-        """Return a new Deferred, which the next :meth:`fire` fires."""
-        waiting: Deferred[T] = Deferred(lambda cancelled: self._waiting.pop(cancelled, None))
-        self._waiting[waiting] = None
-        return waiting
-
-    def fire(self, result: T | Failure) -> None:
-        """Fire all Deferreds in the order of their creation. Those that their callbacks add wait for the next call."""
-        for waiting in list(self._waiting):
-            self.fire_one(waiting, result)
-
-    def fire_one(self, waiting: Deferred[T], result: T | Failure) -> None:
-        """Fire one Deferred of the group, unless it has fired or was cancelled."""
-        if waiting in self._waiting:
-            del self._waiting[waiting]
-            waiting.callback(result)
 
 
 class RequestWaiters:

@@ -6,9 +6,9 @@ from collections.abc import Callable
 
 from twisted.application.service import Service
 from twisted.internet.defer import Deferred
-from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import deferLater
 
+from twistedkv.app.platform import Platform
 from twistedkv.app.tree import OrderedMultiService
 from twistedkv.config.options import Config
 
@@ -33,13 +33,13 @@ class FakeAssembly(list[SlowService]):
         self,
         tree: OrderedMultiService,
         config: Config,
-        reactor: IReactorTime,
+        platform: Platform,
         on_waiting: Callable[[], None],
         on_failure: Callable[[BaseException], None],
     ) -> None:
         self.append(SlowService(config, on_failure))
         tree.add("slow", self[-1])
         if config.standby:
-            await deferLater(reactor, 0)  # a real standby first asks its database
+            await deferLater(platform.reactor, 0)  # a real standby first asks its database
             on_waiting()
         await tree.start_children()

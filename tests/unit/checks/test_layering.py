@@ -13,11 +13,11 @@ from tests import ROOT
 # The rooms of a package, from the lowest to the highest. A module imports from its own room and from those before it.
 # The modules and folders of a package that are not listed are above those that are, and may import each other.
 ORDER = {
-    "twistedkv": "errors privatefiles reactor slices turns gocompat pb config raft storage plugins state protocols "
-    "client keyspace admin server api console app cli embed testing",
+    "twistedkv": "errors privatefiles reactor slices turns waiting gocompat pb config raft storage plugins state "
+    "protocols client keyspace admin server api console app cli embed testing",
     "twistedkv.storage": "backend checksums keyring columns interfaces paging previous mvcc wal sql mysql postgresql",
     "twistedkv.client": "methods awaitable transport finding kv concurrency",
-    "twistedkv.server": "ids repeatederror waiters metrics auth integrity versions watch persistence bootstrap "
+    "twistedkv.server": "ids waiters metrics auth integrity versions watch persistence bootstrap "
     "etcdfiles snapshot backup core parts peersite member builder membership lease tasks",
 }
 PURE = "errors slices gocompat pb raft state storage.mvcc protocols.http protocols.http1 protocols.http2 protocols.grpc"

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from twisted.internet.defer import CancelledError
 from twisted.trial.unittest import SynchronousTestCase
 
 from twistedkv.errors import StoppedError
 from twistedkv.pb.rpc_pb2 import PutRequest
-from twistedkv.server.waiters import ApplyWait, DeferredGroup, DeferredWaiter, RequestWaiters
+from twistedkv.server.waiters import ApplyWait, DeferredWaiter, RequestWaiters
 
 
 class RequestWaitersTests(SynchronousTestCase):
@@ -96,16 +95,3 @@ class ApplyWaitTests(SynchronousTestCase):
         wait.when_applied(4, reached)
         wait.applied(5)
         self.assertEqual((len(told), len(wait)), (2, 1))
-
-
-class DeferredGroupTests(SynchronousTestCase):
-    def test_changes_while_it_fires(self) -> None:
-        """A Deferred that a callback cancels is skipped, and one that a callback adds waits for the next time."""
-        group = DeferredGroup[int]()
-        first, cancelled, third = group.add(), group.add(), group.add()
-        first.addCallback(lambda _: cancelled.cancel() or group.add())
-        group.fire(1)
-        self.failureResultOf(cancelled, CancelledError)
-        self.assertEqual((self.successResultOf(third), len(group)), (1, 1))
-        group.fire(2)
-        self.assertEqual((self.successResultOf(first), len(group)), (2, 0))

@@ -16,7 +16,7 @@ from twisted.logger import Logger
 from twistedkv.app.data.directory import DATABASE_NAME
 from twistedkv.privatefiles import replace_file
 from twistedkv.server.persistence.worker import StorageWorker
-from twistedkv.server.tasks.periodic import PeriodicTask
+from twistedkv.waiting.periodic import PeriodicTask
 
 INTERVAL_S: Final = 10.0
 _NAME: Final = f"{DATABASE_NAME}.index"
@@ -58,7 +58,7 @@ class LastIndex(PeriodicTask):
             except OSError as error:
                 _log.debug("cannot write {path}: {error}", path=str(self._path), error=error.strerror)
 
-    def stopService(self) -> Deferred[None]:  # type: ignore[override]  # IService allows a Deferred
+    def stopService(self) -> Deferred[None]:
         """Stop, and save the index a last time."""
         super().stopService()
         return Deferred.fromCoroutine(self.check())

@@ -13,20 +13,18 @@ from twisted.logger import Logger
 
 from twistedkv.app.data import healing
 from twistedkv.app.data.fetching import Fetcher
-from twistedkv.app.data.urls import RECORD_NAME, former_storage, open_backend, recorded_storage, without_password
+from twistedkv.app.data.urls import RECORD_NAME, former_storage, recorded_storage, without_password
 from twistedkv.app.data.wal import choose_location, delete_moved_wal, find_wal, missing_wal
-from twistedkv.app.freeports import check_ports
+from twistedkv.app.platform import Platform
 from twistedkv.config.options import ClusterState, Config
 from twistedkv.pb.etcdserver_pb2 import Metadata
 from twistedkv.protocols.tls.layer import ClientContext, ServerContext
 from twistedkv.raft.messages import HardState
-from twistedkv.reactor import Reactor
 from twistedkv.server.bootstrap.firststart import continue_from_database, create_wal, force_alone, found_or_join
 from twistedkv.server.bootstrap.founding import Founding, force_new_cluster
 from twistedkv.server.builder import MemberStorage
 from twistedkv.server.core.installer import finish_installation
 from twistedkv.server.ids import META_CLUSTER, META_HISTORY, META_MEMBER, new_history
-from twistedkv.server.persistence.worker import StorageWorker
 from twistedkv.server.snapshot.load import load_state
 from twistedkv.state.apply import Loaded
 from twistedkv.storage.backend import Backend, BackendError, DamagedError
@@ -34,8 +32,6 @@ from twistedkv.storage.capabilities import Capabilities
 from twistedkv.storage.encryption.database import encrypted, with_keyring
 from twistedkv.storage.encryption.sources import keyring_of
 from twistedkv.storage.wal.base import DurableWAL, WALLocation
-from twistedkv.storage.wal.directory import WALDirectory
-from twistedkv.storage.wal.disk import Disk, UnsafeDisk
 from twistedkv.storage.wal.files import Recovered
 
 if TYPE_CHECKING:
@@ -62,21 +58,22 @@ class StorageService(Service):
     def __init__(
         self,
         config: Config,
-        reactor: Reactor,
+        platform: Platform,
         server_tls: ServerContext | None,
         client_tls: ClientContext | None,
         preloader: KeyPreloader | None,
         while_loading: Callable[[], AbstractContextManager[None]],
     ) -> None:
-        self.worker, self.wal_worker = StorageWorker(reactor), StorageWorker(reactor)
+        self.worker, self.wal_worker = platform.new_worker(), platform.new_worker()
         self.remotes = {}
         self.is_healing = False  # the database replaces a damaged one; see twistedkv.app.data.healing
         self._config = config
-        self._reactor = reactor
+        self._platform = platform
+        self._reactor = platform.reactor
         self._server_tls, self._client_tls = server_tls, client_tls
         self._preloader = preloader
         self._while_loading = while_loading
-        self._backend = open_backend(config.storage, config.storage_password_command)
+        self._backend = platform.database(config)
         self._capabilities = Capabilities.of(self._backend)
         self._wal: DurableWAL | None = None
         self._give_up: IDelayedCall | None = None  # while the member stops
@@ -119,13 +116,11 @@ class StorageService(Service):
         config, preloader = self._config, self._preloader
         keyring = await self.worker.run(keyring_of, config)
         backend = encrypted(self._backend, keyring)
-        disk = Disk()
         if config.unsafe_no_fsync and config.log_in_storage:
             _log.warn("--unsafe-no-fsync has no effect, because the log is in the database")
         elif config.unsafe_no_fsync:
             _log.warn("--unsafe-no-fsync: a power cut will lose acknowledged writes and may damage the log")
-            disk = UnsafeDisk()
-        directory = WALDirectory(config.wal_directory, disk, keyring, skip_damaged_end=config.force_new_cluster)
+        directory = self._platform.wal_directory(config, keyring)
         with self._while_loading():
             location = await self.wal_worker.run(choose_location, config, backend, directory)
             with_keyring(location, keyring)
@@ -157,7 +152,8 @@ class StorageService(Service):
             if founding is None:
                 _check_new(config, loaded, location)
             if preloader is None:  # a standby listens already
-                check_ports(config)  # before founding: the next start would ignore new options for the cluster
+                # Before founding, because the next start would ignore new options for the cluster.
+                self._platform.check_ports(config)
             if founding is None:
                 founding = (await found_or_join(config, self._reactor, self._client_tls))._replace(
                     history=new_history()
@@ -179,7 +175,7 @@ class StorageService(Service):
         if config.force_new_cluster:
             _check_can_be_alone(loaded, recovered, me, urls)
         if preloader is None:
-            check_ports(config)
+            self._platform.check_ports(config)
         if place is not location:  # the WAL is still on disk, and --log-in-storage is new
             await self.wal_worker.run(location.create, recovered)
             await self.wal_worker.run(wal.close)

@@ -11,9 +11,9 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from twistedkv.server.persistence.worker import StorageWorker
-from twistedkv.server.repeatederror import RepeatedError
 from twistedkv.storage.mvcc.store import Store
 from twistedkv.storage.sql.log.keyreplica import KeyReplica, ReplicaError
+from twistedkv.waiting.repeatederror import RepeatedError
 
 INTERVAL_S: Final = 0.5  # between updates
 

@@ -9,10 +9,6 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import replace
 from functools import partial
-from random import Random
-from time import monotonic
-from time import time as wall_time  # noqa: TID251 - all parts of a member get the wall clock from here
-from typing import Final
 
 from prometheus_client.registry import Collector
 from twisted.internet.interfaces import IReactorTime
@@ -33,33 +29,25 @@ from twistedkv.app.pki.expiry import CertificateDates
 from twistedkv.app.pki.joining import become_voter
 from twistedkv.app.pki.keeper import Keeper
 from twistedkv.app.pki.options import tls_for_clients, tls_for_peers
+from twistedkv.app.platform import Platform
 from twistedkv.app.tree import OrderedMultiService
 from twistedkv.config.options import EXTENSIVE, Config
 from twistedkv.protocols.peer.peers import Peers
 from twistedkv.protocols.peer.receiver import Receiver
 from twistedkv.protocols.sockets.writebatch import WriteBatch
 from twistedkv.protocols.tls.layer import ClientContext, ServerContext
-from twistedkv.raft.config import RaftConfig
-from twistedkv.reactor import Reactor
 from twistedkv.server.auth.tokens import open_tokens
-from twistedkv.server.builder import build_member
 from twistedkv.server.membership.reconfiguration import Reconfiguration
 from twistedkv.server.metrics.metrics import Metrics
 from twistedkv.server.metrics.peers import PeerMetrics
 from twistedkv.server.metrics.v2 import V2Metrics
 from twistedkv.server.parts import Host
-from twistedkv.server.persistence.worker import StorageWorker
 from twistedkv.server.tasks.background import BackgroundTasks, peer_site
 from twistedkv.server.tasks.backup import AutoBackup
 from twistedkv.server.tasks.collector import MemberMetrics
 from twistedkv.server.tasks.encryption import KeyChanger
 from twistedkv.server.tasks.shipping import Shipper
-from twistedkv.state.cluster.versions import WAL_VERSION
 from twistedkv.storage.encryption.database import EncryptedBackend
-from twistedkv.turns import Slicer
-
-_MAX_UNCOMMITTED_BYTES: Final = 64 << 20  # of proposals in a leader's log; further proposals wait for a commit
-_MAX_INFLIGHT_BYTES: Final = 32 << 20  # of unacknowledged appends to one follower
 
 _log = Logger()
 
@@ -67,7 +55,7 @@ _log = Logger()
 async def start_member(
     tree: OrderedMultiService,
     config: Config,
-    reactor: Reactor,
+    platform: Platform,
     on_waiting: Callable[[], None],
     on_failure: Callable[[BaseException], None],
     while_loading: Callable[[], AbstractContextManager[None]] = nullcontext,
@@ -84,6 +72,7 @@ async def start_member(
         while_loading: returns a context manager that is active while all keys are loaded.
         process_metrics: served with the member's metrics.
     """
+    reactor, monotonic, wall_time = platform.reactor, platform.monotonic_s, platform.wall_s
     write_batch, metrics = WriteBatch(reactor), Metrics(extensive=config.metrics == EXTENSIVE)
     if process_metrics is not None:
         metrics.include(process_metrics)
@@ -109,7 +98,7 @@ async def start_member(
             context.current()
 
     # Open the database and the WAL, and build the member from their contents.
-    storage = StorageService(config, reactor, peer_server_tls, peer_client_tls, preloader, while_loading)
+    storage = StorageService(config, platform, peer_server_tls, peer_client_tls, preloader, while_loading)
     tree.add("storage", storage)
     await tree.start_children()
     contents = storage.contents
@@ -118,18 +107,14 @@ async def start_member(
 
     def connect(receiver: Receiver) -> Peers:
         nonlocal peers
-        peers = Peers(
-            reactor=reactor,
-            me=contents.member_id,
+        peers = platform.peers(
+            config,
+            member_id=contents.member_id,
             cluster_id=contents.cluster_id,
-            version=WAL_VERSION,
-            own_urls=[str(url) for url in config.initial_advertise_peer_urls],
             server_tls=peer_server_tls,
             client_tls=peer_client_tls,
             receiver=receiver,
             observer=peer_metrics,
-            wall_s=wall_time,
-            ignores_hashes=not config.compact_hash_check,
         )
         return peers
 
@@ -144,9 +129,9 @@ async def start_member(
         on_failure=on_failure,
         monotonic_s=monotonic,
         wall_s=wall_time,
-        slicer=Slicer(reactor),
+        slicer=platform.new_slicer(),
     )
-    member = build_member(host, contents, _raft_config(config, contents.member_id), tokens)
+    member = platform.build_member(host, contents, tokens)
     applier, reconfiguration = member.state.applier, Reconfiguration(member, wall_time)
     statistics = V2Stats(member, config.name, peer_metrics.stats)
     statistics.start()  # only adds a listener to the member, so there is nothing to stop
@@ -181,17 +166,17 @@ async def start_member(
         metrics.include(collector)
     audit = find_authors = None
     if config.audit_log:
-        tree.add("audit-log", audit_log := AuditLogService(config.audit_log, StorageWorker(reactor)))
+        tree.add("audit-log", audit_log := AuditLogService(config.audit_log, platform.new_worker()))
         audit = Audit(metrics, applier, audit_log.write, wall_time)
         find_authors = partial(audit_log.find_authors, created_s=recorded_since_s(config.data_dir) or wall_time())
-    backup = AutoBackup(member, StorageWorker(reactor)) if config.backup_dir else None
+    backup = AutoBackup(member, platform.new_worker()) if config.backup_dir else None
     if isinstance(contents.backend, EncryptedBackend):
-        tree.add("encryption", changer := KeyChanger(member, contents.backend, StorageWorker(reactor)))
+        tree.add("encryption", changer := KeyChanger(member, contents.backend, platform.new_worker()))
         metrics.include(changer)
         if backup is not None:
             changer.on_changed.append(backup.key_changed)
     if backup is not None:  # before the ports, so that it stops after the last write
-        tree.add("shipping", shipper := Shipper(member, StorageWorker(reactor), backup.check_changes))
+        tree.add("shipping", shipper := Shipper(member, platform.new_worker(), backup.check_changes))
         metrics.include(shipper)
     clients = ClientPortsService(
         member,
@@ -212,20 +197,6 @@ async def start_member(
     await tree.start_children()
     await storage.worker.run(record_storage, config.data_dir, config.storage)  # not if the first start fails
     _log.info("ready to serve client requests")
-
-
-def _raft_config(config: Config, member_id: int) -> RaftConfig:
-    return RaftConfig(
-        id=member_id,
-        random=Random(member_id ^ int(wall_time() * 1000)),
-        election_ticks=config.election_timeout_ms // config.heartbeat_interval_ms,
-        pre_vote=config.pre_vote,
-        answers_commits=False,  # saves about a fifth of the cost of a single put
-        commits_alone=True,
-        forgets_leader=config.replica,
-        max_uncommitted_bytes=_MAX_UNCOMMITTED_BYTES,
-        max_inflight_bytes=_MAX_INFLIGHT_BYTES,
-    )
 
 
 def _certificate_files(config: Config) -> tuple[str, ...]:

@@ -29,7 +29,6 @@ from twistedkv.config.options import Config
 from twistedkv.reactor import Reactor
 from twistedkv.server.metrics.metrics import Metrics
 from twistedkv.server.persistence.worker import StorageWorker
-from twistedkv.server.repeatederror import RepeatedError
 from twistedkv.state.apply import META_INSTALLED
 from twistedkv.storage.backend import BackendError
 from twistedkv.storage.encryption.database import PLAIN, needed_keys, open_rows
@@ -37,6 +36,7 @@ from twistedkv.storage.encryption.sources import keyring_of
 from twistedkv.storage.sql.log.dialect import MemberLock
 from twistedkv.storage.sql.log.keyreplica import Decrypt, KeyReplica
 from twistedkv.storage.sql.log.lockmonitor import LockMonitor
+from twistedkv.waiting.repeatederror import RepeatedError
 
 CHECK_INTERVAL_S: Final = 0.5
 RECONNECT_CHECKS: Final = 6  # a process that still runs, but has lost its sessions, has locked the WAL again by then

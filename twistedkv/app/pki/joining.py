@@ -23,8 +23,8 @@ from twistedkv.privatefiles import replace_file
 from twistedkv.protocols.tls.issued import signing_request
 from twistedkv.reactor import Reactor
 from twistedkv.server.bootstrap.founding import BootstrapError
-from twistedkv.server.repeatederror import RepeatedError
 from twistedkv.storage.wal.files import WAL
+from twistedkv.waiting.repeatederror import RepeatedError
 
 if TYPE_CHECKING:  # slow to import
     from twistedkv.server.member import Member

@@ -34,13 +34,13 @@ from twistedkv.protocols.tls.layer import ReloadingContext
 from twistedkv.server.member import Member
 from twistedkv.server.metrics.metrics import single
 from twistedkv.server.peersite import PeerSite
-from twistedkv.server.repeatederror import RepeatedError
 from twistedkv.server.tasks.clusterversion import propose_level
-from twistedkv.server.tasks.periodic import PeriodicTask
 from twistedkv.state.auth.caller import header_of
 from twistedkv.state.cluster.levels import CERTIFICATE_REGISTER
 from twistedkv.state.cluster.members import MemberInfo
 from twistedkv.state.cluster.register import RegisterChangedError
+from twistedkv.waiting.periodic import PeriodicTask
+from twistedkv.waiting.repeatederror import RepeatedError
 
 INTERVAL_S: Final = 0.5  # with the 2 s of protocols/tls/revocation.py, how long a revoked client can stay
 _DATES_S: Final = 3600  # how often dates are checked, by the wall clock, which may jump

@@ -20,11 +20,11 @@ from twistedkv.client.concurrency.contender import Contender, until_deleted
 from twistedkv.client.concurrency.election import Election
 from twistedkv.client.concurrency.lease import Lease
 from twistedkv.client.concurrency.lock import Lock, LockLostError
-from twistedkv.client.concurrency.task import first_of
 from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import KVError
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.keys import created_at, prefix_end
+from twistedkv.waiting.deferreds import first_of
 
 _ELECTION_TTL_S: Final = 60  # etcd client/v3/concurrency/session.go, defaultSessionTTL
 

@@ -25,9 +25,9 @@ from twistedkv.cli.session import connected
 from twistedkv.cli.terminal import show_table
 from twistedkv.client.concurrency.checks import Check
 from twistedkv.client.concurrency.registration import Registration
-from twistedkv.client.concurrency.task import first_of
 from twistedkv.client.kv.instances import Instance, read_instances
 from twistedkv.client.transport.channel import Channel
+from twistedkv.waiting.deferreds import first_of
 
 
 @click.group(cls=Group)

@@ -15,7 +15,6 @@ from twistedkv.cli.command import arguments_after_dashes, settings
 from twistedkv.cli.failures import CommandError
 from twistedkv.cli.options import Duration
 from twistedkv.cli.terminal import printable
-from twistedkv.client.concurrency.task import first_of
 from twistedkv.client.kv.rangereader import RangeReader
 from twistedkv.client.kv.watcher import Watcher
 from twistedkv.client.transport.channel import Channel
@@ -24,6 +23,7 @@ from twistedkv.client.transport.retry import LASTING
 from twistedkv.errors import KVError
 from twistedkv.pb.keys import prefix_range
 from twistedkv.pb.rpc_pb2 import WatchCreateRequest
+from twistedkv.waiting.deferreds import first_of
 
 MAX_SETTLE_S: Final = 5.0  # keys that never come to rest are used after so long, or after four times --settle
 _PAUSES_S: Final = (1.0, 2.0, 4.0, 8.0, 15.0)  # before each further attempt

@@ -34,12 +34,12 @@ from twistedkv.cli.services.following import (
 from twistedkv.cli.services.templates import Functions, render
 from twistedkv.cli.session import connected
 from twistedkv.client.concurrency.checks import in_thread
-from twistedkv.client.concurrency.task import first_of
 from twistedkv.client.kv.instances import log_malformed
 from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import KVError
 from twistedkv.privatefiles import sync_directory
 from twistedkv.reactor import Reactor
+from twistedkv.waiting.deferreds import first_of
 
 _TEMPLATE_CHECK_S: Final = 1.0  # how often the template's file is checked for changes
 

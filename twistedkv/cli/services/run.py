@@ -29,10 +29,10 @@ from twistedkv.cli.services.following import (
 )
 from twistedkv.cli.session import run_connected
 from twistedkv.cli.terminal import printable
-from twistedkv.client.concurrency.task import first_of
 from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import KVError
 from twistedkv.reactor import Reactor
+from twistedkv.waiting.deferreds import first_of
 
 # Whoever may write a key must not be able to run code by it, or to redirect the program's traffic.
 _PROTECTED: Final = re.compile(

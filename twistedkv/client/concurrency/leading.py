@@ -13,13 +13,14 @@ from twisted.python.failure import Failure
 from twistedkv.client.awaitable import call_async, is_cancellation, returns_deferred, runs_in_task, waits_when_cancelled
 from twistedkv.client.concurrency.contender import until_deleted
 from twistedkv.client.concurrency.election import Election, NotElectedError
-from twistedkv.client.concurrency.task import LeasedTask, first_of
+from twistedkv.client.concurrency.task import LeasedTask
 from twistedkv.client.transport.channel import SERVER_FAILED, Channel
 from twistedkv.client.transport.endpoints import ConnectError
 from twistedkv.client.transport.retry import LASTING
 from twistedkv.errors import KVError
 from twistedkv.pb.keys import as_bytes, created_at
 from twistedkv.pb.rpc_pb2 import Compare
+from twistedkv.waiting.deferreds import first_of
 
 T = TypeVar("T")
 

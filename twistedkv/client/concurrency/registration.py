@@ -11,7 +11,7 @@ from twisted.internet.task import deferLater
 from twistedkv.client.awaitable import returns_deferred, runs_in_task
 from twistedkv.client.concurrency.checks import Check, Health
 from twistedkv.client.concurrency.contender import until_deleted
-from twistedkv.client.concurrency.task import LeasedTask, first_of
+from twistedkv.client.concurrency.task import LeasedTask
 from twistedkv.client.kv.txn import put_request
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.retry import LASTING
@@ -19,6 +19,7 @@ from twistedkv.errors import KVError, LeaseNotFoundError
 from twistedkv.pb.keys import as_bytes
 from twistedkv.pb.methods import LEASE_REVOKE, PUT, TXN
 from twistedkv.pb.rpc_pb2 import Compare, LeaseRevokeRequest, RequestOp, TxnRequest
+from twistedkv.waiting.deferreds import first_of
 
 _RETRY_S: Final = 0.5
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable
-from typing import Any, Final, Self
+from typing import Final, Self
 
-from twisted.internet.defer import Deferred, DeferredList, FirstError
+from twisted.internet.defer import Deferred
 from twisted.internet.task import deferLater
 from twisted.logger import Logger
 from twisted.python.failure import Failure
@@ -181,15 +181,3 @@ class LeasedTask(PersistentTask):
 
     async def _clean_up(self) -> None:
         await self._lease.revoke()
-
-
-async def first_of(*waiting: Deferred[Any]) -> int:
-    """Wait until one of these has fired, and cancel the others. Returns its position; if it fails, so does this."""
-    try:
-        _, position = await DeferredList(waiting, fireOnOneCallback=True, fireOnOneErrback=True, consumeErrors=True)
-    except FirstError as error:
-        error.subFailure.raiseException()
-    finally:
-        for each in waiting:
-            each.cancel()
-    return int(position)

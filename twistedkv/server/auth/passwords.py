@@ -37,7 +37,7 @@ from twisted.python.failure import Failure
 from twisted.python.threadpool import ThreadPool
 
 from twistedkv.errors import Code, RPCError
-from twistedkv.server.waiters import DeferredGroup
+from twistedkv.waiting.deferreds import DeferredGroup
 
 COST: Final = 10  # Go's bcrypt.DefaultCost: 2**10 rounds
 

@@ -82,6 +82,11 @@ class Piece(NamedTuple):
         return f"{self.last:020}-{self.first}-r{self.revision}-t{self.time_ms}-{self.checksum:08x}-{self.member:x}.gz"
 
 
+def place_at(where: str) -> Place:
+    """The bucket at an ``s3://`` URL, or the directory at a path."""
+    return Bucket(where) if where.startswith(SCHEME) else Directory(Path(where))
+
+
 class Archive:
     """The backups in a directory, or at an ``s3://`` URL. Other objects there are ignored.
 
@@ -96,7 +101,7 @@ class Archive:
         self.keyring = keyring
         self.authority: dict[str, str] = {}  # the files of the CA in the snapshot that was read last
         self._certificates = certificates
-        self.place: Place = Bucket(where) if where.startswith(SCHEME) else Directory(Path(where))
+        self.place: Place = place_at(where)
         self._ending = ".db" + (_COMPRESSED if where.startswith(SCHEME) else "")
 
     # --- the content of every object passes through these two methods -------------------------------------

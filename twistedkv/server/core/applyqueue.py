@@ -30,7 +30,6 @@ from twistedkv.server.core.reactions import Reactions
 from twistedkv.server.metrics.metrics import Applied, Metrics
 from twistedkv.server.persistence.database import MemberDatabase
 from twistedkv.server.persistence.sweeper import Sweeper
-from twistedkv.server.repeatederror import RepeatedError
 from twistedkv.server.waiters import RequestWaiters
 from twistedkv.slices import Steps, asking
 from twistedkv.state.apply import Applier
@@ -43,6 +42,7 @@ from twistedkv.state.v2.requests import ValueSet, decode_entry
 from twistedkv.storage.backend import BackendError, DatabaseUnavailableError
 from twistedkv.storage.mvcc.fetching import Query
 from twistedkv.turns import Slicer
+from twistedkv.waiting.repeatederror import RepeatedError
 
 # The fields with requests in InternalRaftRequest, and their names in etcd's metrics, such as ``DeleteRange``.
 _OPERATIONS: Final = {

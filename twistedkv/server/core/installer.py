@@ -29,13 +29,13 @@ from twistedkv.server.core.applyqueue import ApplyQueue
 from twistedkv.server.persistence.database import MemberDatabase
 from twistedkv.server.persistence.sweeper import Sweeper
 from twistedkv.server.persistence.walwriter import WALWriter
-from twistedkv.server.repeatederror import RepeatedError
 from twistedkv.server.snapshot.load import load_state, read_snapshot
 from twistedkv.server.snapshot.receiver import IncomingSnapshots
 from twistedkv.state.apply import META_INSTALLED, Loaded
 from twistedkv.storage.backend import Backend, BackendError
 from twistedkv.storage.wal.base import DurableWAL, WALUnavailableError
 from twistedkv.storage.wal.format import Recovered
+from twistedkv.waiting.repeatederror import RepeatedError
 
 RETRY_S: Final = 5.0  # after an error of database or log
 

@@ -33,11 +33,11 @@ from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.pb.rpc_pb2 import LeaseCheckpoint, LeaseCheckpointRequest, LeaseRevokeRequest
 from twistedkv.server.metrics.metrics import Distribution
 from twistedkv.server.persistence.walownership import WALOwnership
-from twistedkv.server.waiters import DeferredGroup
 from twistedkv.slices import Steps, in_slices, sort_in_slices
 from twistedkv.state.deadlines import Deadlines
 from twistedkv.state.lease import GrantedLease, Lessor
 from twistedkv.turns import Slicer
+from twistedkv.waiting.deferreds import DeferredGroup
 
 SCAN_S = 0.5  # etcd lessor.go, runLoop
 MAX_REVOKED_PER_SCAN = 1_000  # etcd takes 500 (lessor.go, leaseRevokeRate / 2)

@@ -20,7 +20,7 @@ from twistedkv.errors import KVError, LeaderChangedError
 from twistedkv.server.lease.keys import LeaseKeys
 from twistedkv.server.lease.timetolive import TimeToLive
 from twistedkv.server.member import Member
-from twistedkv.server.waiters import DeferredGroup
+from twistedkv.waiting.deferreds import DeferredGroup
 
 
 class NotPrimaryError(Exception):

@@ -18,9 +18,9 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from twistedkv.errors import NoSpaceError
-from twistedkv.server.repeatederror import RepeatedError
 from twistedkv.server.waiters import Waiter
 from twistedkv.storage.backend import Size
+from twistedkv.waiting.repeatederror import RepeatedError
 
 REFRESH_S = 1.0
 

@@ -16,12 +16,13 @@ from twisted.internet.task import deferLater
 from twisted.logger import Logger
 
 from twistedkv.server.metrics.metrics import Metrics
-from twistedkv.server.repeatederror import RepeatedError
-from twistedkv.server.waiters import DeferredGroup, Waiter
+from twistedkv.server.waiters import Waiter
 from twistedkv.storage.backend import Backend, Bucket
 from twistedkv.storage.mvcc.hashkv import KVHash
 from twistedkv.storage.mvcc.store import META_COMPACTION_DONE, Store
 from twistedkv.storage.paging import compact_step
+from twistedkv.waiting.deferreds import DeferredGroup
+from twistedkv.waiting.repeatederror import RepeatedError
 
 BATCH_ROWS = 25_000  # at most; etcd: 1,000. Here a batch writes a page for each key, and takes about 0.1 s
 HASHED_ROWS = 2_000  # per step, about 10 ms

@@ -15,8 +15,8 @@ from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.python.failure import Failure
 
 from twistedkv.server.persistence.worker import StorageWorker
-from twistedkv.server.waiters import DeferredGroup
 from twistedkv.storage.wal.base import NO_ANSWER, NO_ANSWER_S, DurableWAL, WALUnavailableError
+from twistedkv.waiting.deferreds import DeferredGroup
 
 CONFIRM_S = 0.5  # interval at which the WAL's server is asked
 

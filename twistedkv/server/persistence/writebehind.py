@@ -18,10 +18,10 @@ from twisted.python.failure import Failure
 
 from twistedkv.errors import MustStopError
 from twistedkv.server.persistence.worker import StorageWorker
-from twistedkv.server.repeatederror import RepeatedError
-from twistedkv.server.waiters import DeferredGroup
 from twistedkv.storage.backend import Backend, BackendError, Batch
 from twistedkv.storage.capabilities import Capabilities
+from twistedkv.waiting.deferreds import DeferredGroup
+from twistedkv.waiting.repeatederror import RepeatedError
 
 P = ParamSpec("P")
 T = TypeVar("T")

@@ -19,10 +19,10 @@ from twistedkv.server.peersite import PeerSite
 from twistedkv.server.tasks.autocompaction import PeriodicCompaction, RevisionCompaction
 from twistedkv.server.tasks.clusterversion import ClusterVersion
 from twistedkv.server.tasks.corruption import HASHKV_PATH, CompactionHashCheck, CorruptionCheck, answer_hash, hash_at
-from twistedkv.server.tasks.periodic import PeriodicTask
 from twistedkv.server.tasks.publish import publish
 from twistedkv.server.tasks.scrub import Scrub
 from twistedkv.server.tasks.v2expiry import V2Expiry
+from twistedkv.waiting.periodic import PeriodicTask
 
 
 class BackgroundTasks(MultiService):

@@ -37,8 +37,8 @@ from twistedkv.server.member import Member
 from twistedkv.server.metrics.metrics import single
 from twistedkv.server.persistence.worker import StorageWorker
 from twistedkv.server.tasks.clusterversion import propose_level
-from twistedkv.server.tasks.periodic import PeriodicTask
 from twistedkv.storage.backend import BackendError
+from twistedkv.waiting.periodic import PeriodicTask
 
 CHECKS_PER_INTERVAL: Final = 20
 MAX_CHECK_S: Final = 60.0  # between two checks of the directory

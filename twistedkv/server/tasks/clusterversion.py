@@ -38,12 +38,12 @@ from twistedkv.server.core.proposals import Proposer
 from twistedkv.server.core.reads import ReadIndexQueue
 from twistedkv.server.parts import Cluster
 from twistedkv.server.peersite import ask_others
-from twistedkv.server.tasks.periodic import PeriodicTask
 from twistedkv.state.apply import Applier
 from twistedkv.state.auth.caller import header_of
 from twistedkv.state.cluster.downgrade import Downgrade
 from twistedkv.state.cluster.levels import AUTOMATIC_LEVEL, FIRST_LEVEL, OWN_LEVEL, level_entry
 from twistedkv.state.cluster.versions import MIN_CLUSTER_VERSION, NEW_CLUSTER_VERSION, SERVER_VERSION, major_minor
+from twistedkv.waiting.periodic import PeriodicTask
 
 INTERVAL_S: Final = 5.0  # etcd server.go, monitorVersionInterval; embed/config.go, DefaultDowngradeCheckTime
 

@@ -35,10 +35,10 @@ from twistedkv.server.member import Member
 from twistedkv.server.parts import Cluster
 from twistedkv.server.peersite import PeerRequest, ask_others
 from twistedkv.server.persistence.sweeper import HASHED_ROWS, Sweeper
-from twistedkv.server.tasks.periodic import PeriodicTask
 from twistedkv.state.apply import Alarms
 from twistedkv.storage.backend import BackendError
 from twistedkv.storage.mvcc.hashkv import KVHash
+from twistedkv.waiting.periodic import PeriodicTask
 
 HASHKV_PATH: Final = "/members/hashkv"
 HASH_TIMEOUT_S: Final = 60.0  # for another member to hash all its data; etcd uses its normal request timeout

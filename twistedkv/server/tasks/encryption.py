@@ -16,12 +16,12 @@ from twistedkv.errors import MustStopError, StoppedError
 from twistedkv.server.member import Member
 from twistedkv.server.metrics.metrics import single
 from twistedkv.server.persistence.worker import StorageWorker
-from twistedkv.server.repeatederror import RepeatedError
-from twistedkv.server.tasks.periodic import PeriodicTask
 from twistedkv.storage.backend import BackendError
 from twistedkv.storage.encryption.database import PLAIN, EncryptedBackend
 from twistedkv.storage.encryption.sources import keyring_of
 from twistedkv.storage.wal.format import WALError
+from twistedkv.waiting.periodic import PeriodicTask
+from twistedkv.waiting.repeatederror import RepeatedError
 
 FILE_S: Final = 2.0  # between two readings of the keys
 COMMAND_S: Final = 60.0  # the same for a command, which may call a service that charges for it

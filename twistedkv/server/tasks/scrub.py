@@ -9,9 +9,9 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 
 from twistedkv.server.persistence.database import MemberDatabase
-from twistedkv.server.tasks.periodic import PeriodicTask
 from twistedkv.storage.backend import BackendError
 from twistedkv.storage.capabilities import Capabilities
+from twistedkv.waiting.periodic import PeriodicTask
 
 STEP_S: Final = 1.0  # a step reads 1,000 rows at most, so a million take 17 minutes
 PAUSE_S: Final = 3600.0  # between two passes

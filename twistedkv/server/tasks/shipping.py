@@ -31,9 +31,9 @@ from twistedkv.server.backup.spans import covering
 from twistedkv.server.member import Member
 from twistedkv.server.metrics.metrics import single
 from twistedkv.server.persistence.worker import StorageWorker
-from twistedkv.server.repeatederror import RepeatedError
 from twistedkv.server.tasks.clusterversion import propose_level
-from twistedkv.server.tasks.periodic import PeriodicTask
+from twistedkv.waiting.periodic import PeriodicTask
+from twistedkv.waiting.repeatederror import RepeatedError
 
 EVERY_S: Final = 10.0
 STEP_IN_S: Final = 3.0  # the last member in line waits this much longer
@@ -83,7 +83,7 @@ class Shipper(PeriodicTask, Collector):
         super().startService()
         self.check()
 
-    def stopService(self) -> Deferred[None]:  # type: ignore[override]
+    def stopService(self) -> Deferred[None]:
         """Ship the last changes, unless the place is slow. Does not wait for the thread, which may hang."""
         if not self.running:
             return succeed(None)

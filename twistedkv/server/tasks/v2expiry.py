@@ -23,10 +23,10 @@ from twistedkv.pb.etcdserver_pb2 import Request
 from twistedkv.raft.messages import Role
 from twistedkv.raft.node import RaftNode
 from twistedkv.server.core.proposals import Proposer
-from twistedkv.server.repeatederror import RepeatedError
-from twistedkv.server.tasks.periodic import PeriodicTask
 from twistedkv.slices import SliceSize
 from twistedkv.state.v2.tree import V2Store
+from twistedkv.waiting.periodic import PeriodicTask
+from twistedkv.waiting.repeatederror import RepeatedError
 
 # etcd checks every 0.5 s; keys must be deleted within 1 s of their expiration, on a busy machine too.
 INTERVAL_S: Final = 0.25

@@ -8,7 +8,6 @@ from typing import Protocol
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.logger import Logger
 
-from twistedkv.server.repeatederror import RepeatedError
 from twistedkv.server.watch.delivery import Delivery
 from twistedkv.server.watch.history import Batch, History
 from twistedkv.slices import Steps
@@ -17,6 +16,7 @@ from twistedkv.state.watch.groups import Watch, WatchGroup, WatchGroups
 from twistedkv.state.watch.recent import RecentChanges, release
 from twistedkv.storage.backend import BackendError
 from twistedkv.storage.mvcc.store import Store
+from twistedkv.waiting.repeatederror import RepeatedError
 
 RETRY_S = 1.0  # after reading the database failed
 

@@ -6,7 +6,7 @@ from twisted.internet.defer import Deferred
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from twistedkv.server.tasks.periodic import PeriodicTask
+from twistedkv.waiting.periodic import PeriodicTask
 
 
 class Task(PeriodicTask):

@@ -1,0 +1,156 @@
+"""What a member takes from its machine: clocks, chance, threads, disks, databases, buckets and sockets.
+
+The services of a member get all of these from one :class:`Platform`, and from nowhere else. So the simulation runs the
+same services, put together by the same code, on a subclass in which each of them can be slow, hang, fail or be wrong.
+
+Most imports are inside the methods, because a process that only prints its help should not load the whole server.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from random import Random, SystemRandom
+from time import monotonic
+from time import time as wall_time  # noqa: TID251 - all parts of a member get the wall clock from here
+from typing import TYPE_CHECKING, Final, TypeVar
+
+from twisted.internet.defer import Deferred
+from twisted.internet.threads import deferToThreadPool
+
+from twistedkv.app.freeports import check_ports
+from twistedkv.config.options import Config
+from twistedkv.raft.config import RaftConfig
+from twistedkv.reactor import Reactor
+from twistedkv.server.persistence.worker import StorageWorker
+from twistedkv.storage.backend import Backend
+from twistedkv.storage.keyring import Keyring
+from twistedkv.storage.wal.directory import WALDirectory
+from twistedkv.storage.wal.disk import Disk, UnsafeDisk
+from twistedkv.turns import Slicer
+
+if TYPE_CHECKING:
+    from twistedkv.protocols.peer.peers import Peers
+    from twistedkv.protocols.peer.receiver import PeerObserver, Receiver
+    from twistedkv.protocols.tls.layer import ClientContext, ServerContext
+    from twistedkv.server.auth.tokens import Tokens
+    from twistedkv.server.backup.place import Place
+    from twistedkv.server.builder import MemberStorage
+    from twistedkv.server.member import Member
+    from twistedkv.server.parts import Host
+
+T = TypeVar("T")
+
+_MAX_UNCOMMITTED_BYTES: Final = 64 << 20  # of proposals in a leader's log; further proposals wait for a commit
+_MAX_INFLIGHT_BYTES: Final = 32 << 20  # of unacknowledged appends to one follower
+
+
+class Platform:
+    """The real machine.
+
+    Attributes:
+        random: for IDs and for the timing of elections. Keys, nonces and tokens do not come from here.
+    """
+
+    def __init__(self, reactor: Reactor) -> None:
+        self.reactor = reactor
+        self.random: Random = SystemRandom()
+
+    # --- clocks --------------------------------------------------------------------------------------
+
+    def monotonic_s(self) -> float:
+        """A clock for durations, which nobody can set."""
+        return monotonic()
+
+    def wall_s(self) -> float:
+        """The time of day in seconds since 1970. It can be wrong by years, and can jump in both directions."""
+        return wall_time()
+
+    # --- threads -------------------------------------------------------------------------------------
+
+    def new_worker(self) -> StorageWorker:
+        """A thread for blocking calls that have to keep their order. The caller starts and stops it."""
+        return StorageWorker(self.reactor)
+
+    def in_thread(self, blocking: Callable[[], T]) -> Deferred[T]:
+        """Make a single blocking call on another thread."""
+        return deferToThreadPool(self.reactor, self.reactor.getThreadPool(), blocking)
+
+    def new_slicer(self) -> Slicer:
+        """Runs large work in slices on the reactor's thread."""
+        return Slicer(self.reactor)
+
+    # --- storage -------------------------------------------------------------------------------------
+
+    def database(self, config: Config) -> Backend:
+        """The database of ``--storage``, not opened yet."""
+        from twistedkv.app.data.urls import open_backend
+
+        return open_backend(config.storage, config.storage_password_command)
+
+    def wal_directory(self, config: Config, keyring: Keyring | None) -> WALDirectory:
+        """The directory for the WAL."""
+        disk = UnsafeDisk() if config.unsafe_no_fsync and not config.log_in_storage else Disk()
+        return WALDirectory(config.wal_directory, disk, keyring, skip_damaged_end=config.force_new_cluster)
+
+    def backup_place(self, config: Config) -> Place:
+        """The directory or bucket of ``--backup-dir``."""
+        from twistedkv.server.backup.archive import place_at
+
+        return place_at(config.backup_dir)
+
+    # --- network -------------------------------------------------------------------------------------
+
+    def check_ports(self, config: Config) -> None:
+        """See :func:`twistedkv.app.freeports.check_ports`."""
+        check_ports(config)
+
+    def peers(
+        self,
+        config: Config,
+        *,
+        member_id: int,
+        cluster_id: int,
+        server_tls: ServerContext | None,
+        client_tls: ClientContext | None,
+        receiver: Receiver,
+        observer: PeerObserver | None,
+    ) -> Peers:
+        """The connections to the other members, and the port for them; it is not open yet."""
+        from twistedkv.protocols.peer.peers import Peers
+        from twistedkv.state.cluster.versions import WAL_VERSION
+
+        return Peers(
+            reactor=self.reactor,
+            me=member_id,
+            cluster_id=cluster_id,
+            version=WAL_VERSION,
+            own_urls=[str(url) for url in config.initial_advertise_peer_urls],
+            server_tls=server_tls,
+            client_tls=client_tls,
+            receiver=receiver,
+            observer=observer,
+            wall_s=self.wall_s,
+            ignores_hashes=not config.compact_hash_check,
+        )
+
+    # --- Raft ----------------------------------------------------------------------------------------
+
+    def raft_config(self, config: Config, member_id: int) -> RaftConfig:
+        """The parameters of Raft."""
+        return RaftConfig(
+            id=member_id,
+            random=Random(self.random.getrandbits(64)),
+            election_ticks=config.election_timeout_ms // config.heartbeat_interval_ms,
+            pre_vote=config.pre_vote,
+            answers_commits=False,  # saves about a fifth of the cost of a single put
+            commits_alone=True,
+            forgets_leader=config.replica,
+            max_uncommitted_bytes=_MAX_UNCOMMITTED_BYTES,
+            max_inflight_bytes=_MAX_INFLIGHT_BYTES,
+        )
+
+    def build_member(self, host: Host, storage: MemberStorage, tokens: Tokens) -> Member:
+        """See :func:`twistedkv.server.builder.build_member`."""
+        from twistedkv.server.builder import build_member
+
+        return build_member(host, storage, self.raft_config(host.config, storage.member_id), tokens)

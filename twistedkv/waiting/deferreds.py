@@ -1,0 +1,49 @@
+"""Many callers that wait for one event, and one caller that waits for the first of many events."""
+
+from __future__ import annotations
+
+from typing import Any, Generic, TypeVar
+
+from twisted.internet.defer import Deferred, DeferredList, FirstError
+from twisted.python.failure import Failure
+
+T = TypeVar("T")
+
+
+class DeferredGroup(Generic[T]):
+    """Deferreds that wait for the same event. A Deferred that is cancelled leaves the group."""
+
+    def __init__(self) -> None:
+        self._waiting: dict[Deferred[T], None] = {}  # in order
+
+    def __len__(self) -> int:
+        return len(self._waiting)
+
+    def add(self) -> Deferred[T]:
+        """Return a new Deferred, which the next :meth:`fire` fires."""
+        waiting: Deferred[T] = Deferred(lambda cancelled: self._waiting.pop(cancelled, None))
+        self._waiting[waiting] = None
+        return waiting
+
+    def fire(self, result: T | Failure) -> None:
+        """Fire all Deferreds in the order of their creation. Those that their callbacks add wait for the next call."""
+        for waiting in list(self._waiting):
+            self.fire_one(waiting, result)
+
+    def fire_one(self, waiting: Deferred[T], result: T | Failure) -> None:
+        """Fire one Deferred of the group, unless it has fired or was cancelled."""
+        if waiting in self._waiting:
+            del self._waiting[waiting]
+            waiting.callback(result)
+
+
+async def first_of(*waiting: Deferred[Any]) -> int:
+    """Wait until one of these has fired, and cancel the others. Returns its position; if it fails, so does this."""
+    try:
+        _, position = await DeferredList(waiting, fireOnOneCallback=True, fireOnOneErrback=True, consumeErrors=True)
+    except FirstError as error:
+        error.subFailure.raiseException()
+    finally:
+        for each in waiting:
+            each.cancel()
+    return int(position)

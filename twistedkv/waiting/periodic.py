@@ -1,0 +1,123 @@
+"""The base class of tasks that repeat, and that no error may end."""
+
+from __future__ import annotations
+
+from typing import Any, ClassVar
+
+from twisted.application.service import Service
+from twisted.internet.defer import CancelledError, Deferred, maybeDeferred, succeed
+from twisted.internet.interfaces import IReactorTime
+from twisted.internet.task import LoopingCall
+from twisted.logger import Logger
+from twisted.python.failure import Failure
+
+from twistedkv.waiting.repeatederror import RepeatedError
+
+_log = Logger()
+
+
+class PeriodicTask(Service):
+    """Calls :meth:`check` at regular intervals, the first time after one interval.
+
+    Only one call runs at a time: if it returns a Deferred or a coroutine, the intervals are skipped until that is done.
+    An error is logged once for as long as it repeats, and the task continues. Stopping the task cancels the call.
+
+    Twisted's ``TimerService`` differs in three ways: it makes the first call at the start, it ends at the first error,
+    and its stop waits for the current call, which may be waiting for a quorum.
+    """
+
+    expected_errors: ClassVar[tuple[type[BaseException], ...]] = ()  # passed to report(); any other one is a bug
+
+    def __init__(self, clock: IReactorTime, interval_s: float) -> None:
+        self._clock = clock
+        self._interval_s = interval_s
+        self._loop = LoopingCall(self._on_interval)
+        self._loop.clock = clock
+        self._call: Deferred[None] = succeed(None)  # the current or last call of check()
+        self._busy_since_s: float | None = None
+        self._check_error = RepeatedError()
+        self._tick_error = RepeatedError()
+
+    def startService(self) -> None:
+        """Start the task."""
+        super().startService()
+        self._loop.start(self._interval_s, now=False)
+
+    def stopService(self) -> Deferred[None] | None:
+        """Stop the task, and cancel the current call without waiting for it. May be called more than once."""
+        super().stopService()
+        if self._loop.running:
+            self._loop.stop()
+        self._call.cancel()
+        return None
+
+    @property
+    def busy_s(self) -> float:
+        """For how long the current call has been running; 0 if there is none."""
+        return 0.0 if self._busy_since_s is None else self._clock.seconds() - self._busy_since_s
+
+    @property
+    def is_failing(self) -> bool:
+        """Whether the last call has failed."""
+        return self._check_error.text is not None
+
+    def check_now(self) -> Deferred[None]:
+        """Call :meth:`check` out of turn, unless a call is running or the task is stopped.
+
+        Returns:
+            Fires when the call that this has begun is done, or at once if it has begun none. It never fails.
+        """
+        if not self.running or self._busy_since_s is not None:
+            return succeed(None)
+        self._busy_since_s = self._clock.seconds()
+        self._call = Deferred.fromCoroutine(self._check_safely())
+        return self._call
+
+    # --- for subclasses ------------------------------------------------------------------------------
+
+    def check(self) -> Any:
+        """Do what is due."""
+        raise NotImplementedError
+
+    def tick(self) -> None:
+        """Do what must not wait for a slow :meth:`check`. Called in every interval, before that method."""
+
+    def failed(self, error: BaseException) -> None:
+        """Called after each call that has failed, for example to count it or to delay the next attempt."""
+
+    def report(self, error: BaseException) -> None:
+        """Log one of the :attr:`expected_errors`. It is not called again while the same error repeats."""
+        _log.error("{task} has failed, will retry: {error}", task=type(self).__name__, error=error)
+
+    # --- the loop ------------------------------------------------------------------------------------
+
+    def _on_interval(self) -> None:
+        try:
+            self.tick()
+            self._tick_error.clear()
+        except Exception as error:  # it would end the loop
+            if self._tick_error.is_new(error):
+                self._log_bug(error)
+        self.check_now()
+
+    async def _check_safely(self) -> None:
+        try:
+            await maybeDeferred(self.check)
+            self._check_error.clear()
+        except Exception as error:
+            if self.running or not isinstance(error, CancelledError):
+                self._check_failed(error)
+        finally:
+            self._busy_since_s = None
+
+    def _check_failed(self, error: Exception) -> None:
+        self.failed(error)
+        if not self._check_error.is_new(error):
+            return
+        if isinstance(error, self.expected_errors):
+            self.report(error)
+        else:
+            self._log_bug(error)
+
+    def _log_bug(self, error: Exception) -> None:
+        _log.failure("unexpected error in {task}, will retry", Failure(error), task=type(self).__name__)
