@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import socket
 import sys
+from datetime import UTC, datetime
 from pathlib import Path
 
-from twistedkv.app.pki.authority import ensure_certificates
+from twistedkv.app.pki.files.issuing import ensure_certificates
 
 if __name__ == "__main__":
     here = Path(__file__).resolve().parent
-    made = ensure_certificates(here, hosts=sys.argv[1:])
+    made = ensure_certificates(here, [socket.gethostname(), *sys.argv[1:]], now=datetime.now(UTC))
     for pair in (made.ca, made.server, made.peer, made.client):
         sys.stdout.write(f"{pair.certificate}\n{pair.key}\n")

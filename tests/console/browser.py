@@ -16,7 +16,7 @@ from playwright.sync_api import Browser, ConsoleMessage, Error, Locator, Page, e
 from tests.support.console import ConsoleCase, start_console
 from tests.support.programs import require
 from tests.support.servers.processes import ServerProcess, TLSFiles, TwistedkvProcess
-from twistedkv.app.pki.authority import Pair
+from twistedkv.app.pki.files.directory import Pair
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.keys import FROM_KEY
 

@@ -16,11 +16,11 @@ from tests import ROOT
 from tests.support.certificates import signed_pair
 from tests.support.clients.twistedkvctl import CommandCase
 from tests.support.corruption import corrupt
+from tests.support.pki import ensure_certificates
 from tests.support.servers.cluster import until
 from tests.support.servers.postgresql import Server
 from tests.support.servers.processes import Etcd37Process, EtcdProcess, ServerProcess, TwistedkvProcess
 from tests.support.servers.prometheus import PrometheusProcess, scrape_config
-from twistedkv.app.pki.authority import ensure_certificates
 from twistedkv.pb.rpc_pb2 import NOSPACE, AlarmRequest, PutRequest, StatusRequest
 
 _QUOTA_BYTES = 32 << 20

@@ -11,7 +11,7 @@ from tests.support.clients.etcdctl import etcdctl_path
 from tests.support.programs import require
 from tests.support.servers.cluster import until
 from tests.support.servers.processes import HANG_S
-from twistedkv.app.pki.signing import is_due
+from twistedkv.app.pki.files.signing import is_due
 
 _STEP_DAYS = 113  # less than the third of a year in which a certificate is due
 _STEPS = 39

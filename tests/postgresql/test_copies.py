@@ -8,10 +8,10 @@ from psycopg.errors import InsufficientPrivilege
 from sqlalchemy import NullPool, create_engine
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.support.pki import ensure_certificates, real_now
 from tests.support.servers.postgresql import UNSAFE, Server, connect
 from tests.support.storage.migrations import create_version_1
-from twistedkv.app.pki.authority import ensure_certificates
-from twistedkv.app.pki.shared import shared_authority
+from twistedkv.app.pki.files.shared import shared_authority
 from twistedkv.storage.backend import Batch
 from twistedkv.storage.contract import put
 from twistedkv.storage.postgresql import dialect as postgresql
@@ -73,7 +73,7 @@ class CopyTests(SynchronousTestCase):
     def test_new_database(self) -> None:
         """Its tables can be dumped and published."""
         directory = Path(self.mktemp())
-        with shared_authority(PostgreSQLWithLog(self.server.url), directory):
+        with shared_authority(PostgreSQLWithLog(self.server.url), directory, None, now=real_now()):
             ensure_certificates(directory)
         self.check_authority()
         self.check_publication()

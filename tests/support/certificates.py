@@ -18,7 +18,7 @@ from cryptography.hazmat.primitives.serialization import (
 )
 from cryptography.x509.oid import NameOID
 
-from twistedkv.app.pki.authority import Pair
+from twistedkv.app.pki.files.directory import Pair
 
 
 def certificate(*names: str, common_name: str = "peer") -> x509.Certificate:

@@ -5,10 +5,11 @@ There is no TLS: a call has the certificate that the test gives it, as if the ha
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
+from random import Random
 from typing import Any
 
 from cryptography import x509
@@ -19,15 +20,23 @@ from twisted.internet.defer import Deferred, fail, succeed
 from tests.support.calls import RecordedCall
 from tests.support.station import Station
 from tests.support.wires import WiredCase
-from twistedkv.app.pki.authority import ensure_certificates, issue_certificates
-from twistedkv.app.pki.keeper import Keeper
-from twistedkv.app.pki.service import CertificateService
+from twistedkv.app.member.certificates import CertificatesService
+from twistedkv.app.pki.cluster.builder import build_certificates
+from twistedkv.app.pki.cluster.clients import SeenClients
+from twistedkv.app.pki.cluster.keeper import Keeper
+from twistedkv.app.pki.cluster.ownfiles import OwnFiles
+from twistedkv.app.pki.cluster.records import RegisterWriter
+from twistedkv.app.pki.files.authority import existing_issuer
+from twistedkv.app.pki.files.issuing import ensure_certificates, issue_certificates
+from twistedkv.app.pki.files.options import tls_for_clients
+from twistedkv.app.platform import Platform
 from twistedkv.errors import Code, KVError
 from twistedkv.pb import certificates_pb2 as pb
 from twistedkv.protocols.peer.interfaces import Reply
 from twistedkv.protocols.rpc import Peer, ServerMethod
-from twistedkv.protocols.tls.certificates import common_name, key_id
+from twistedkv.protocols.tls.certificates import common_name
 from twistedkv.protocols.tls.issued import DER, PEER_NAME, Key, new_key, signing_request
+from twistedkv.protocols.tls.layer import ServerContext
 from twistedkv.server.member import Member
 from twistedkv.server.membership.reconfiguration import Reconfiguration
 from twistedkv.server.peersite import PeerSite
@@ -55,14 +64,25 @@ def peer_with(certificate: x509.Certificate) -> Peer:
     return Peer("192.0.2.7", 4711, common_name(certificate), True, certificate=certificate.public_bytes(DER))
 
 
-def id_of(certificate: x509.Certificate) -> str:
-    """The ID of a certificate's key."""
-    return key_id(certificate.public_key())
-
-
 def redemption(keys: Sequence[Key], url: str = NEW_URL) -> pb.RedeemRequest:
     """The request for the certificates of these keys."""
     return pb.RedeemRequest(requests=map(signing_request, keys), hosts=["192.0.2.9"], peer_urls=[url])
+
+
+class SetPlatform(Platform):
+    """A machine with the test's clocks and a name of its own, whose chance is the same in each run."""
+
+    def __init__(self, clock: Any, now: Callable[[], datetime], name: str) -> None:
+        super().__init__(clock)
+        self.random = Random(name)
+        self._now = now
+        self._name = name
+
+    def wall_s(self) -> float:
+        return self._now().timestamp()
+
+    def host_name(self) -> str:
+        return self._name
 
 
 class KeeperCase(WiredCase):
@@ -70,6 +90,9 @@ class KeeperCase(WiredCase):
 
     Attributes:
         skipped: how far the wall clock is ahead of the members' timers.
+        ahead: how far the wall clocks of single members are ahead of that.
+        contexts: the TLS context of each member's client port.
+        share: what the members call to give their standby the CA.
         clients: the certificates of each member's open connections, in DER.
         sites: what each member's peer port answers.
         responses: all that clients have got.
@@ -78,20 +101,24 @@ class KeeperCase(WiredCase):
     def setUp(self) -> None:
         super().setUp()
         self.skipped = timedelta()
+        self.ahead: dict[int, timedelta] = {}
         self.keepers: dict[int, Keeper] = {}
+        self.files: dict[int, OwnFiles] = {}
+        self.seen: dict[int, SeenClients] = {}
+        self.contexts: dict[int, ServerContext] = {}
+        self.share: Callable[[], Deferred[None]] = lambda: succeed(None)
         self.clients: dict[int, set[bytes]] = {}
         self.sites: dict[int, PeerSite] = {}
         self.responses: list[bytes] = []
-        self._methods: dict[int, dict[str, ServerMethod]] = {}
-        self.ca = ensure_certificates(self.directory / "ca", now=lambda: BEGIN).ca
+        self.methods: dict[int, dict[str, ServerMethod]] = {}
+        self._renewers: dict[int, CertificatesService] = {}
+        self.ca = ensure_certificates(self.directory / "ca", (), now=BEGIN).ca
+        self.first_issuer = existing_issuer(self.ca, BEGIN)
 
     @property
     def now(self) -> datetime:
         """The time of day."""
         return BEGIN + self.skipped + timedelta(seconds=self.clock.seconds())
-
-    def _wall_s(self) -> float:
-        return self.now.timestamp()
 
     def found(self, size: int = 3, *, with_key: Sequence[int] = (1, 2, 3), copied: bool = False) -> None:
         """Start a cluster that member 1 leads. With ``copied``, all members have the same keys."""
@@ -101,7 +128,7 @@ class KeeperCase(WiredCase):
                 each.id, founders, **own_options(self.directory / str(each.id), f"192.0.2.{each.id}")
             )
             home = station.directory / "pki"
-            issue_certificates(home, self.directory / "ca", now=lambda: BEGIN)
+            issue_certificates(home, self.directory / "ca", [each.name], now=BEGIN)
             for file in (self.directory / "1" / "pki").iterdir() if copied else ():
                 (home / file.name).write_bytes(file.read_bytes())
             if each.id in with_key:
@@ -120,7 +147,8 @@ class KeeperCase(WiredCase):
 
     def start(self, station: Station) -> Member:
         member, me = super().start(station), station.member_id
-        member.host = replace(member.host, wall_s=self._wall_s)
+        platform = SetPlatform(station.clock, lambda: self.now + self.ahead.get(me, timedelta()), f"m{me}")
+        member.host = replace(member.host, wall_s=platform.wall_s)
         end = self.wires.ends[me]
 
         def ask(other: int, method: str, path: str, **_: Any) -> Deferred[Reply]:
@@ -129,17 +157,32 @@ class KeeperCase(WiredCase):
             return self.sites[other].answer(method, path, b"").addCallback(lambda it: Reply(it.status, {}, it.body))
 
         self.patch(end, "ask", ask)
-        keeper = self.keepers[me] = Keeper(member, (), self.clients.setdefault(me, set()).copy, lambda: succeed(None))
+        self.files[me] = OwnFiles(member.config)
+        self.seen[me] = SeenClients(is_enabled=True)
+        self.contexts[me] = ServerContext(tls_for_clients(member.config), station.clock)
+        self._renewers[me] = CertificatesService(member.config, platform)
+        self.successResultOf(self._renewers[me].startService())
+        managed = build_certificates(
+            member,
+            reconfiguration=Reconfiguration(member, self.clock.seconds),
+            random=platform.random,
+            contexts=[self.contexts[me]],
+            seen=self.seen[me],
+            connected_clients=self.clients.setdefault(me, set()).copy,
+            renew=self._renewers[me].renew,
+            share=lambda: self.share(),  # noqa: PLW0108 - a test may replace it later
+        )
         self.sites[me] = PeerSite()
-        keeper.serve(self.sites[me])
-        service = CertificateService(member, keeper, Reconfiguration(member, self.clock.seconds))
-        self._methods[me] = {each.path.rpartition("/")[2]: each for each in service.methods()}
+        managed.others.serve(self.sites[me])
+        self.methods[me] = {each.path.rpartition("/")[2]: each for each in managed.methods}
+        keeper = self.keepers[me] = managed.keeper
         member.requests.reads.when_readable(keeper.startService, lambda _: keeper.startService())
         return member
 
     def stop(self, station: Station) -> None:
         self.until(lambda: self.keepers[station.member_id].running)
         self.keepers[station.member_id].stopService()
+        self._renewers[station.member_id].stopService()
         super().stop(station)
 
     def jump(self, **time: float) -> None:
@@ -154,6 +197,11 @@ class KeeperCase(WiredCase):
         """The leader's register."""
         return self.leader().member.state.applier.register
 
+    def writer(self, member_id: int) -> RegisterWriter:
+        """Changes the register through a member, behind its keeper's back."""
+        member = self.stations[member_id].member
+        return RegisterWriter(applier=member.state.applier, proposer=member.requests.proposer)
+
     def until_stage(self, stage: pb.Stage) -> None:
         """Run until the replacement of the CA is in this stage, and all members that run have carried it out."""
         register = self.register
@@ -166,7 +214,7 @@ class KeeperCase(WiredCase):
 
     def issuers(self, member_id: int) -> list[x509.Name]:
         """Who has issued a member's certificates for server, peer and client."""
-        return [each.issuer for each in self.keepers[member_id].files.certificates()]
+        return [each.issuer for each in self.files[member_id].certificates()]
 
     # --- calls -------------------------------------------------------------------------------------------
 
@@ -174,8 +222,8 @@ class KeeperCase(WiredCase):
         self, name: str, request: Message, by: x509.Certificate | Peer | None = None, at: int = 1
     ) -> RecordedCall:
         """Begin a call, such as "Invite"; by default with the member's own ``client.crt``."""
-        by = by or self.keepers[at].files.certificates()[-1]
-        call = RecordedCall(self._methods[at][name], request.SerializeToString())
+        by = by or self.files[at].certificates()[-1]
+        call = RecordedCall(self.methods[at][name], request.SerializeToString())
         call.peer = by if isinstance(by, Peer) else peer_with(by)
         return call.run()
 
@@ -223,5 +271,5 @@ class KeeperCase(WiredCase):
         """A client's certificate after it has asked for a renewal, and has connected again."""
         if content := self.answer("Renew", pb.RenewRequest(), certificate, at).certificate:
             certificate = x509.load_pem_x509_certificate(content)
-        self.keepers[at].saw(certificate.public_bytes(DER))
+        self.seen[at].saw(certificate.public_bytes(DER))
         return certificate

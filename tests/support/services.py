@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from pathlib import Path
+from random import Random
 from tempfile import TemporaryDirectory
 from typing import Any
 
@@ -21,8 +22,8 @@ from twistedkv.api.services.history import FindAuthors
 from twistedkv.api.services.rangestream import RangeStreamService
 from twistedkv.api.v2.site import OnAnswered, V2Site, v2_site
 from twistedkv.api.v2.stats import V2Stats
-from twistedkv.app.pki.keeper import Keeper
-from twistedkv.app.pki.service import CertificateService
+from twistedkv.app.pki.cluster.builder import build_certificates
+from twistedkv.app.pki.cluster.clients import SeenClients
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.auth_pb2 import Permission
 from twistedkv.pb.etcdserver_pb2 import Request
@@ -141,7 +142,16 @@ class ServingMember:
             call_later=clock.callLater,
         )
         self.reconfiguration = Reconfiguration(member, clock.seconds)
-        self.keeper = Keeper(member, (), set, lambda: succeed(None))
+        certificates = build_certificates(
+            member,
+            reconfiguration=self.reconfiguration,
+            random=Random(0),
+            contexts=(),
+            seen=SeenClients(is_enabled=False),
+            connected_clients=set,
+            renew=lambda: None,
+            share=lambda: succeed(None),
+        )
         table = all_methods(
             member,
             access=self.access,
@@ -150,7 +160,7 @@ class ServingMember:
             passwords=self.passwords,
             reconfiguration=self.reconfiguration,
             tokens=self.tokens,
-            certificates=CertificateService(member, self.keeper, self.reconfiguration).methods(),
+            certificates=certificates.methods,
             find_authors=find_authors,
         )
         self._interceptor = Interceptor(table, member, self.access, clock.callLater, 1.0, _raise)

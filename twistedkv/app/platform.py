@@ -8,7 +8,9 @@ Most imports are inside the methods, because a process that only prints its help
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import socket
+from collections.abc import Awaitable, Callable, Sequence
+from pathlib import Path
 from random import Random, SystemRandom
 from time import monotonic
 from time import time as wall_time  # noqa: TID251 - all parts of a member get the wall clock from here
@@ -18,6 +20,7 @@ from twisted.internet.defer import Deferred
 from twisted.internet.threads import deferToThreadPool
 
 from twistedkv.app.freeports import check_ports
+from twistedkv.config.addresses import address_towards, own_addresses
 from twistedkv.config.options import Config
 from twistedkv.raft.config import RaftConfig
 from twistedkv.reactor import Reactor
@@ -29,6 +32,7 @@ from twistedkv.storage.wal.disk import Disk, UnsafeDisk
 from twistedkv.turns import Slicer
 
 if TYPE_CHECKING:
+    from twistedkv.pb.certificates_pb2 import Invitation, RedeemRequest, RedeemResponse
     from twistedkv.protocols.peer.peers import Peers
     from twistedkv.protocols.peer.receiver import PeerObserver, Receiver
     from twistedkv.protocols.tls.layer import ClientContext, ServerContext
@@ -99,6 +103,24 @@ class Platform:
         return place_at(config.backup_dir)
 
     # --- network -------------------------------------------------------------------------------------
+
+    def host_name(self) -> str:
+        """The name of this machine."""
+        return socket.gethostname()
+
+    def own_addresses(self, wildcard: str) -> list[str]:
+        """See :func:`twistedkv.config.addresses.own_addresses`."""
+        return own_addresses(wildcard)
+
+    def address_towards(self, urls: Sequence[str]) -> str:
+        """See :func:`twistedkv.config.addresses.address_towards`."""
+        return address_towards(urls)
+
+    def redeem(self, invitation: Invitation, request: RedeemRequest, scratch: Path) -> Awaitable[RedeemResponse]:
+        """Call Redeem on a member that the invitation names; see :func:`twistedkv.client.invitations.redeem`."""
+        from twistedkv.client.invitations import redeem
+
+        return redeem(invitation, request, scratch, self.reactor)
 
     def check_ports(self, config: Config) -> None:
         """See :func:`twistedkv.app.freeports.check_ports`."""

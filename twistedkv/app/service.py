@@ -27,8 +27,8 @@ from twistedkv.app.freeports import real_ports
 from twistedkv.app.hints import explain_port
 from twistedkv.app.member.certificates import CertificatesService
 from twistedkv.app.member.directory import DataDirectoryService
-from twistedkv.app.pki.authority import CertificateFileError
-from twistedkv.app.pki.automatic import explain_certificates
+from twistedkv.app.pki.files.automatic import explain_certificates
+from twistedkv.app.pki.files.directory import CertificateFileError
 from twistedkv.app.platform import Platform
 from twistedkv.app.tree import OrderedMultiService
 from twistedkv.config.addresses import is_local
@@ -217,7 +217,7 @@ class MemberService(OrderedMultiService):
         self.add("data-directory", DataDirectoryService(self.config, self._reactor))
         await self.start_children()
         with real_ports(self.config) as self.config:
-            self.add("certificates", certificates := CertificatesService(self.config, self._reactor))
+            self.add("certificates", certificates := CertificatesService(self.config, self._platform))
             await self.start_children()
             await self._start_with_retries(certificates)
         if self._phase in (_Phase.FAILED, _Phase.HEALING):

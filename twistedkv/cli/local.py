@@ -71,7 +71,7 @@ def cluster(directory: Path, port: int | None) -> None:
     Prints how to connect to it, and how to kill and restart a member. Members that are already running keep running.
     Ctrl-C stops all members and keeps their data.
     """
-    from twistedkv.app.pki.authority import CertificateFileError
+    from twistedkv.app.pki.files.directory import CertificateFileError
     from twistedkv.cli.localcluster import LocalCluster, LocalClusterError
 
     try:

@@ -14,11 +14,13 @@ import os
 import select
 import shlex
 import signal
+import socket
 import ssl
 import subprocess
 import sys
 from collections.abc import Callable
 from contextlib import suppress
+from datetime import UTC, datetime
 from pathlib import Path
 from time import monotonic
 from types import FrameType
@@ -26,7 +28,8 @@ from typing import Final, NamedTuple
 
 from twistedkv.app.data.directory import LOCK_NAME
 from twistedkv.app.hints import any_client, tkv
-from twistedkv.app.pki.authority import Certificates, ensure_certificates
+from twistedkv.app.pki.files.directory import Certificates
+from twistedkv.app.pki.files.issuing import ensure_certificates
 from twistedkv.privatefiles import make_directory, replace_file
 from twistedkv.protocols.tls.issued import PEER_NAME
 
@@ -145,7 +148,7 @@ class LocalCluster:
         Raises:
             LocalClusterError: the directory has members with other ports, which cannot be changed.
         """
-        files = ensure_certificates(self.directory / "pki", (HOST,))
+        files = ensure_certificates(self.directory / "pki", (socket.gethostname(), HOST), now=datetime.now(UTC))
         for member in self.members:
             make_directory(member.directory)
             script = self.script_of(member, files)

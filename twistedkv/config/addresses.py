@@ -1,6 +1,6 @@
-"""The addresses of this machine, for a member that listens on all interfaces.
+"""The addresses of this machine, for a member that listens on all interfaces or joins a cluster.
 
-They are read from the kernel, never from DNS, which may be slow or unavailable.
+They are read from the kernel, and not looked up by the machine's name, because DNS may be slow or unavailable.
 """
 
 from __future__ import annotations
@@ -11,22 +11,21 @@ from contextlib import suppress
 from ipaddress import ip_address
 from typing import Final
 
-from twistedkv.config.urls import Url
+from twistedkv.config.urls import Url, is_address, parse_url
 
 _EXTERNAL: Final = {socket.AF_INET: "192.0.2.1", socket.AF_INET6: "2001:db8::1"}  # for documentation: RFC 5737, 3849
 
 
 def is_wildcard(host: str) -> bool:
     """Whether listening on ``host`` means listening on all interfaces."""
-    try:
-        return ip_address(host).is_unspecified
-    except ValueError:
-        return False
+    return is_address(host) and ip_address(host).is_unspecified
 
 
 def is_local(url: Url) -> bool:
-    """Whether only this machine can reach a server that listens on ``url``."""
-    return url.is_socket or url.host == "localhost" or ip_address(url.host).is_loopback
+    """Whether only this machine can reach a server at ``url``. Host names are not looked up."""
+    if url.is_socket or url.host.lower() == "localhost":
+        return True
+    return is_address(url.host) and ip_address(url.host).is_loopback
 
 
 def own_addresses(host: str) -> list[str]:
@@ -44,15 +43,24 @@ def own_addresses(host: str) -> list[str]:
     return list(dict.fromkeys(map(str, addresses)))
 
 
+def address_towards(urls: Sequence[str]) -> str:
+    """The address from which this machine reaches these URLs; empty if it does not. Sends nothing to them."""
+    for url in map(parse_url, urls):
+        with suppress(OSError):
+            family, kind, _, _, address = socket.getaddrinfo(url.host, url.port, type=socket.SOCK_DGRAM)[0]
+            with socket.socket(family, kind) as probe:
+                probe.connect(address)
+                return str(probe.getsockname()[0])
+    return ""
+
+
 def reachable(urls: Sequence[Url]) -> tuple[Url, ...]:
     """The URLs to advertise for a server that listens on ``urls``, with wildcards replaced by a real address.
 
     Sockets are only included if there is nothing else.
     """
-    return tuple(
-        url._replace(host=next(iter(own_addresses(url.host)), loopback(url.host))) if is_wildcard(url.host) else url
-        for url in [each for each in urls if not each.is_socket] or urls
-    )
+    of_network = [url for url in urls if not url.is_socket]
+    return tuple(_without_wildcard(url) for url in of_network or urls)
 
 
 def to_open(urls: Sequence[Url]) -> list[Url]:
@@ -60,14 +68,21 @@ def to_open(urls: Sequence[Url]) -> list[Url]:
 
     A wildcard is opened last, because it can do without IPv6 where another URL has the port on an IPv6 address.
     """
-    wide = {url.port for url in urls if is_wildcard(url.host) and ":" in url.host}
-    same = [url._replace(host="::") if is_wildcard(url.host) and url.port in wide else url for url in urls]
-    return sorted(dict.fromkeys(same), key=lambda url: is_wildcard(url.host))
+    ipv6_ports = {url.port for url in urls if is_wildcard(url.host) and ":" in url.host}
+    merged = [url._replace(host="::") if is_wildcard(url.host) and url.port in ipv6_ports else url for url in urls]
+    return sorted(dict.fromkeys(merged), key=lambda url: is_wildcard(url.host))
 
 
 def loopback(host: str) -> str:
     """The address at which this machine itself can reach a server that listens on the wildcard ``host``."""
     return "127.0.0.1" if ip_address(host).version == 4 else "::1"
+
+
+def _without_wildcard(url: Url) -> Url:
+    if not is_wildcard(url.host):
+        return url
+    addresses = own_addresses(url.host)
+    return url._replace(host=addresses[0] if addresses else loopback(url.host))
 
 
 def _outgoing(family: socket.AddressFamily) -> Iterator[str]:

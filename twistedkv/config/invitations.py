@@ -9,7 +9,6 @@ from __future__ import annotations
 import json
 import os
 import re
-import socket
 import zlib
 from base64 import urlsafe_b64decode, urlsafe_b64encode
 from contextlib import suppress
@@ -19,8 +18,9 @@ from itertools import accumulate
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+from twistedkv.config.addresses import is_wildcard
 from twistedkv.config.redaction import TOKEN_PREFIX
-from twistedkv.config.urls import Url, parse_url
+from twistedkv.config.urls import Url, is_address, parse_url
 
 if TYPE_CHECKING:  # slow to import
     from twistedkv.pb.certificates_pb2 import Invitation
@@ -30,8 +30,9 @@ PEER_PORT: Final = 2380
 
 _MAX_FILE_BYTES: Final = 65_536
 _MAX_TOKEN: Final = 4096  # characters
-_START: Final = rf"(?<![\w/.-]){TOKEN_PREFIX}"
-_PIECE: Final = r"[\w-]{40}"  # no name of a file, but perhaps the end of a token
+_CHECKSUM_BYTES: Final = 4
+_START: Final = rf"(?<![\w/.-]){TOKEN_PREFIX}"  # of a token, and not the middle of a path
+_PIECE: Final = r"[\w-]{40}"  # hardly the name of a file, but perhaps a part of a token
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,21 +55,18 @@ class Token:
         Raises:
             ValueError: there is no complete token.
         """
-        from google.protobuf.message import DecodeError
-
-        from twistedkv.pb.certificates_pb2 import Invitation
-
         if not re.search(_START, text) or os.path.exists(text):
             text = _read_file(text)
         start = re.search(_START, text)
         if not start:
             raise ValueError(f"the file has no token, which begins with {TOKEN_PREFIX}")
         words = re.findall(r"[\w-]+", text[start.end() :][:_MAX_TOKEN], re.ASCII)
-        for count, encoded in enumerate(accumulate(words), 1):  # mail programs break long lines, and add text
-            with suppress(ValueError, DecodeError):
-                decoded = urlsafe_b64decode(encoded + "==")
-                if len(decoded) > 4 and _checksum(decoded[:-4]) == decoded[-4:]:
-                    return cls(Invitation.FromString(decoded[:-4]), words[count : count + 1] == ["--replica"])
+        # Mail programs break long lines and add text, so words are joined until their checksum is right.
+        for count, encoded in enumerate(accumulate(words), 1):
+            invitation = _decode(encoded)
+            if invitation is not None:
+                following = words[count:]
+                return cls(invitation, is_replica=following[:1] == ["--replica"])
         raise ValueError("the token is cut off or damaged; copy the whole line again")
 
 
@@ -110,16 +108,18 @@ def parse_address(text: str) -> str:
     host = text.strip().strip("[]")
     if "/" in host or host.count(":") == 1:
         raise ValueError("it takes no scheme and no port; for other ports, use the options for URLs")
-    if host and _is_address(parse_url(str(Url("https", host, PEER_PORT))).host) and ip_address(host).is_unspecified:
+    if host:
+        parse_url(str(Url("https", host, PEER_PORT)))  # raises an error if no URL can have this host
+    if is_wildcard(host):
         raise ValueError("other machines cannot connect to it")
     return host
 
 
 def urls_at(address: str) -> dict[str, str]:
     """The defaults of the options for URLs, for a member with this ``--address``."""
-    listened = address if _is_address(address) else "0.0.0.0"
+    listened = address if is_address(address) else "0.0.0.0"
     clients = [Url("https", listened, CLIENT_PORT)]
-    if _is_address(address) and not ip_address(address).is_loopback:
+    if is_address(address) and not ip_address(address).is_loopback:
         clients.append(Url("https", "127.0.0.1", CLIENT_PORT))  # where tkv looks for a member
     return {
         "listen-client-urls": ",".join(map(str, clients)),
@@ -129,27 +129,22 @@ def urls_at(address: str) -> dict[str, str]:
     }
 
 
-def address_towards(endpoints: list[str]) -> str:
-    """The address from which this machine reaches these URLs; empty if it does not. Sends nothing to them."""
-    for url in map(parse_url, endpoints):
-        with suppress(OSError):
-            family, kind, _, _, address = socket.getaddrinfo(url.host, url.port, type=socket.SOCK_DGRAM)[0]
-            with socket.socket(family, kind) as probe:
-                probe.connect(address)
-                return str(probe.getsockname()[0])
-    return ""
+def _decode(encoded: str) -> Invitation | None:
+    """The invitation in a token without its prefix; None if the token is incomplete or damaged."""
+    from google.protobuf.message import DecodeError
 
+    from twistedkv.pb.certificates_pb2 import Invitation
 
-def _is_address(host: str) -> bool:
-    try:
-        ip_address(host)
-    except ValueError:
-        return False
-    return True
+    with suppress(ValueError, DecodeError):
+        decoded = urlsafe_b64decode(encoded + "==")
+        content = decoded[:-_CHECKSUM_BYTES]
+        if content and decoded.endswith(_checksum(content)):
+            return Invitation.FromString(content)
+    return None
 
 
 def _checksum(content: bytes) -> bytes:
-    return zlib.crc32(content).to_bytes(4, "big")
+    return zlib.crc32(content).to_bytes(_CHECKSUM_BYTES, "big")
 
 
 def _read_file(name: str) -> str:
@@ -157,5 +152,6 @@ def _read_file(name: str) -> str:
         with open(name, "rb") as file:
             return file.read(_MAX_FILE_BYTES).replace(b"\0", b"").decode("ascii", "ignore")  # also UTF-16
     except OSError as error:
-        shown = "" if re.search(_PIECE, name) or not name.isprintable() else f" ({name}: {error.strerror})"
+        may_be_secret = re.search(_PIECE, name) is not None
+        shown = "" if may_be_secret or not name.isprintable() else f" ({name}: {error.strerror})"
         raise ValueError(f"it is neither a token, which begins with {TOKEN_PREFIX}, nor a file{shown}") from None

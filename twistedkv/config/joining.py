@@ -34,10 +34,16 @@ def start_settings(
         name: of the new member, which the cluster does not know yet.
         replica: whether the new member, a learner, is to be a replica.
     """
-    urls = [(name if each.ID == new.ID else each.name, url) for each in members for url in each.peerURLs]
-    return {
+    cluster = []
+    for member in members:
+        member_name = name if member.ID == new.ID else member.name
+        cluster += [f"{member_name}={url}" for url in member.peerURLs]
+    settings = {
         "ETCD_NAME": name,
-        "ETCD_INITIAL_CLUSTER": ",".join(f"{owner}={url}" for owner, url in urls),
+        "ETCD_INITIAL_CLUSTER": ",".join(cluster),
         "ETCD_INITIAL_ADVERTISE_PEER_URLS": peer_urls,
         "ETCD_INITIAL_CLUSTER_STATE": "existing",
-    } | ({"TWISTEDKV_REPLICA": "true"} if replica else {})
+    }
+    if replica:
+        settings["TWISTEDKV_REPLICA"] = "true"
+    return settings

@@ -17,10 +17,10 @@ from typing import Any, Final, NoReturn
 from twisted.logger import Logger
 
 from twistedkv.config import types
-from twistedkv.config.addresses import is_wildcard, reachable
+from twistedkv.config.addresses import address_towards, is_wildcard, reachable
 from twistedkv.config.files import read_file
 from twistedkv.config.gates import gate_states, open_gates
-from twistedkv.config.invitations import Joined, address_towards, urls_at
+from twistedkv.config.invitations import Joined, urls_at
 from twistedkv.config.options import EXTENSIVE, OPTION_OF_FIELD, OPTIONS, CompactionMode, Config
 from twistedkv.config.sources import DEFAULT_PREFIX, ConfigError, Options, Setting, gather, one_line
 from twistedkv.config.unused import UNUSED

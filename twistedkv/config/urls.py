@@ -94,7 +94,7 @@ def parse_listen_urls(text: str, parse: Callable[[str], Url] = parse_url) -> tup
     """
     urls = parse_urls(text, parse)
     for url in urls:
-        if url.host != "localhost" and not url.is_socket and not _is_address(url.host):
+        if url.host != "localhost" and not url.is_socket and not is_address(url.host):
             raise ValueError(f"{url.host} is a host name, which may belong to another machine")
     return urls
 
@@ -138,7 +138,8 @@ def is_host_name(text: str) -> bool:
     return len(text) <= 253 and _HOST_NAME.fullmatch(text) is not None
 
 
-def _is_address(host: str) -> bool:
+def is_address(host: str) -> bool:
+    """Whether ``host`` is an IP address, without brackets."""
     try:
         ip_address(host)
     except ValueError:
@@ -147,4 +148,4 @@ def _is_address(host: str) -> bool:
 
 
 def _is_host(host: str) -> bool:
-    return _is_address(host) or is_host_name(host)
+    return is_address(host) or is_host_name(host)

@@ -14,7 +14,7 @@ from tests.support.revocation import revocation_list
 from tests.support.servers.case import ServerCase
 from tests.support.servers.cluster import start_together
 from tests.support.servers.processes import HANG_S, EtcdProcess, ServerProcess, TLSFiles, TwistedkvProcess, free_ports
-from twistedkv.app.pki.authority import Pair
+from twistedkv.app.pki.files.directory import Pair
 
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + bytes(3) + b"\x04" + bytes(5)  # with an empty SETTINGS frame
 

@@ -16,10 +16,11 @@ from twisted.trial.unittest import TestCase
 
 from tests.support.certificates import signed_pair
 from tests.support.httpfakes import parse
+from tests.support.pki import ensure_certificates
 from tests.support.servers.case import ServerCase
 from tests.support.servers.follower import Follower
 from tests.support.servers.processes import EtcdProcess, TLSFiles, free_ports
-from twistedkv.app.pki.authority import Certificates, Pair, ensure_certificates
+from twistedkv.app.pki.files.directory import Certificates, Pair
 from twistedkv.pb.encode import varint
 from twistedkv.raft.messages import Message, MessageType
 from twistedkv.raft.wire import encode_message

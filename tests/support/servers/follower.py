@@ -11,7 +11,7 @@ from twisted.internet.defer import Deferred, succeed
 from twisted.internet.interfaces import IDelayedCall
 
 from tests.support.etcd import REFERENCE
-from twistedkv.app.pki.authority import Certificates
+from twistedkv.app.pki.files.directory import Certificates
 from twistedkv.pb.raft_pb2 import ConfChangeV2
 from twistedkv.protocols.peer.peers import Peers
 from twistedkv.protocols.tls.contexts import TLSConfig

@@ -28,8 +28,8 @@ from twisted.scripts.twistd import run as run_twistd
 
 from tests import ROOT
 from tests.support.etcd import REFERENCE, V3_6, V3_7, etcd_binary
+from tests.support.pki import ensure_certificates
 from tests.support.servers.warm import WarmProcess
-from twistedkv.app.pki.authority import ensure_certificates
 
 HANG_S = 120.0  # only what hangs takes longer, however busy the machine is
 START_TIMEOUT_S = STOP_TIMEOUT_S = HANG_S

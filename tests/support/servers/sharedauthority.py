@@ -8,8 +8,9 @@ from shutil import copytree
 
 from cryptography.x509 import load_pem_x509_certificate
 
-from twistedkv.app.pki.authority import CertificateFileError, ensure_certificates, issue_certificates
-from twistedkv.app.pki.shared import shared_authority
+from tests.support.pki import ensure_certificates, issue_certificates, real_now
+from twistedkv.app.pki.files.directory import CertificateFileError
+from twistedkv.app.pki.files.shared import shared_authority
 from twistedkv.storage.backend import BackendError
 
 
@@ -21,7 +22,7 @@ class SharedAuthorityMixin:
 
     def start(self, directory: Path) -> bytes:
         """Do what a process does when it starts with this directory. Returns its CA."""
-        with shared_authority(self.place.dialect(), directory):
+        with shared_authority(self.place.dialect(), directory, None, now=real_now()):
             return ensure_certificates(directory).ca.certificate.read_bytes()
 
     def new_directory(self) -> Path:
@@ -53,7 +54,7 @@ class SharedAuthorityMixin:
         """Certificates from a CA whose key is elsewhere are used as they are, and not stored."""
         directory = self.new_directory()
         issue_certificates(directory, self.new_directory())
-        with shared_authority(self.place.dialect(), directory):
+        with shared_authority(self.place.dialect(), directory, None, now=real_now()):
             pass
         self.place.execute("CREATE TABLE certificate_authority (name text)")  # fails if it exists
 

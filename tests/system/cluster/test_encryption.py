@@ -6,10 +6,10 @@ import sqlite3
 from contextlib import closing
 
 from tests.support.encryption import NEW, OLD, beginning, files_with, keyring
+from tests.support.pki import ensure_certificates
 from tests.support.servers.cluster import start_together, until
 from tests.support.servers.encryption import SECRETS, EncryptionCase
 from tests.support.servers.processes import TwistedkvProcess
-from twistedkv.app.pki.authority import ensure_certificates
 from twistedkv.pb.rpc_pb2 import PutRequest
 
 

@@ -31,8 +31,8 @@ from tests.support.servers.command import CommandProcess
 from tests.support.servers.network import Machine, can_create_namespaces, run_in_new_network
 from tests.support.servers.processes import HANG_S, EtcdProcess, ServerFailed, TwistedkvProcess
 from twistedkv.app.main import run as run_member
-from twistedkv.app.pki.authority import Certificates, own_key, read_certificate
-from twistedkv.app.pki.signing import Issuer
+from twistedkv.app.pki.files.directory import Certificates, own_key, read_certificate
+from twistedkv.app.pki.files.signing import Issuer
 from twistedkv.client import BlockingClient, Client
 from twistedkv.client.transport.renewal import check_file
 from twistedkv.config.invitations import Token

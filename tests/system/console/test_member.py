@@ -10,7 +10,7 @@ from http.client import HTTPResponse, HTTPSConnection
 from pathlib import Path
 
 from tests.support.console import PASSWORD, MemberConsoleCase
-from twistedkv.app.pki.authority import issue_user_certificate
+from tests.support.pki import issue_user_certificate
 from twistedkv.console.attempts import MAX_FAILURES
 from twistedkv.pb.rpc_pb2 import PutRequest
 

@@ -7,9 +7,10 @@ import subprocess
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.chart import CERT_MANAGER, CHART, IMAGE, PAIR, SERVICE, SHAPES, ChartCase, Pod, helm, render
+from tests.support.pki import ensure_certificates
 from tests.support.programs import require
 from tests.support.servers.cluster import start_together, until
-from twistedkv.app.pki.authority import Certificates, ensure_certificates, read_certificate
+from twistedkv.app.pki.files.directory import Certificates, read_certificate
 from twistedkv.protocols.tls.certificates import is_good_for
 
 

@@ -17,8 +17,9 @@ from twisted.internet.task import Clock, deferLater
 from twisted.internet.threads import deferToThread
 from twisted.trial.unittest import TestCase
 
+from tests.support.pki import ensure_certificates
 from tests.support.servers.processes import HANG_S
-from twistedkv.app.pki.authority import Certificates, Pair, ensure_certificates
+from twistedkv.app.pki.files.directory import Certificates, Pair
 from twistedkv.client.transport.connection import GrpcClient, connect
 from twistedkv.client.transport.endpoints import Endpoint
 from twistedkv.pb import rpc_pb2

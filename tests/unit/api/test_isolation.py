@@ -11,8 +11,10 @@ from tests.support.calls import RecordedCall
 from tests.support.isolation import run_case
 from tests.support.keepers import BEGIN, own_options, peer_with, redemption
 from tests.support.services import ServingMember
-from twistedkv.app.pki.authority import ensure_certificates, read_certificate
-from twistedkv.app.pki.signing import subject_of
+from twistedkv.app.pki.files.authority import existing_issuer
+from twistedkv.app.pki.files.directory import read_certificate
+from twistedkv.app.pki.files.issuing import ensure_certificates
+from twistedkv.app.pki.files.signing import subject_of
 from twistedkv.errors import Code
 from twistedkv.pb import certificates_pb2 as pb
 from twistedkv.pb.rpc_pb2 import AuthUserGrantRoleRequest
@@ -32,10 +34,11 @@ class CertificateIsolationTests(SynchronousTestCase):
     def setUp(self) -> None:
         directory, clock = Path(self.mktemp()), Clock()
         clock.advance(BEGIN.timestamp())
-        self.own = read_certificate(ensure_certificates(directory / "pki", now=lambda: BEGIN).client)
+        files = ensure_certificates(directory / "pki", (), now=BEGIN)
+        self.own = read_certificate(files.client)
         self.member = ServingMember(clock=clock, data_dir=str(directory), **own_options(directory, "192.0.2.1"))
         self.addCleanup(self.member.stop)
-        self.issuer = self.member.keeper.issuer(for_client=True)
+        self.issuer = existing_issuer(files.ca, BEGIN)
         self.root, self.ann, self.bob = (
             self.issuer.issue(subject_of(name, INVITED), new_key().public_key(), BEGIN)
             for name in ("root", "ann", "bob")

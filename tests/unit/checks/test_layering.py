@@ -19,6 +19,10 @@ ORDER = {
     "twistedkv.client": "methods awaitable transport finding kv concurrency",
     "twistedkv.server": "ids waiters metrics auth integrity versions watch persistence bootstrap "
     "etcdfiles snapshot backup core parts peersite member builder membership lease tasks",
+    "twistedkv.app.pki": "files cluster",
+    "twistedkv.app.pki.files": "signing directory authority issuing options",
+    "twistedkv.app.pki.cluster": "records rotation ownfiles trust others clients following leading keeper invitations "
+    "service joining builder",
 }
 PURE = "errors slices gocompat pb raft state storage.mvcc protocols.http protocols.http1 protocols.http2 protocols.grpc"
 _IMPURE = {"twisted", "sqlalchemy", "ssl", "OpenSSL", "os", "time", "socket", "threading", "random"}

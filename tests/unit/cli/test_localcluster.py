@@ -10,9 +10,9 @@ from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.support.pki import with_own_certificates
 from twistedkv.app.data.directory import DataDirectory
-from twistedkv.app.pki.authority import Certificates
-from twistedkv.app.pki.automatic import with_own_certificates
+from twistedkv.app.pki.files.directory import Certificates
 from twistedkv.cli.localcluster import PORTS, ClusterMember, LocalCluster, LocalClusterError, is_running
 from twistedkv.config.load import load_config
 from twistedkv.config.options import OPTIONS, Config

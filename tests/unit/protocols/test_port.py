@@ -13,8 +13,8 @@ from twisted.internet.testing import MemoryReactorClock
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.fakes import FakeGrpc, Recorder, Wire
+from tests.support.pki import ensure_certificates
 from tests.support.revocation import revocation_list
-from twistedkv.app.pki.authority import ensure_certificates
 from twistedkv.protocols.http2.limits import WINDOW_S
 from twistedkv.protocols.port import (
     HTTP1_METHODS,

@@ -62,9 +62,14 @@ def wal_database(config: Config) -> LogDialect | None:
     """The database that has the member's WAL according to its options; None if the WAL is elsewhere."""
     if not config.log_in_storage:
         return None
+    return wal_database_of(open_backend(config.storage, config.storage_password_command))
+
+
+def wal_database_of(backend: Backend) -> LogDialect | None:
+    """The database server in which ``backend`` would keep a WAL; None if it would keep it in another way."""
     from twistedkv.storage.sql.log.table import WALDatabase  # slow to import, so only when needed
 
-    location = location_in(open_backend(config.storage, config.storage_password_command))
+    location = location_in(backend)
     return location.database if isinstance(location, WALDatabase) else None
 
 

@@ -22,10 +22,8 @@ from twistedkv.api.services.history import FindAuthors
 from twistedkv.api.v2.site import v2_site
 from twistedkv.api.v2.stats import V2Stats
 from twistedkv.app.member.ports import ClientPorts, log_failure
-from twistedkv.app.pki.keeper import Keeper
-from twistedkv.app.pki.options import tls_for_other_members
-from twistedkv.app.pki.service import CertificateService
-from twistedkv.protocols.rpc import CallObserver
+from twistedkv.app.pki.files.options import tls_for_other_members
+from twistedkv.protocols.rpc import CallObserver, ServerMethod
 from twistedkv.reactor import Reactor
 from twistedkv.server.auth.passwords import Passwords, patient_threads
 from twistedkv.server.auth.tokens import Tokens
@@ -57,7 +55,7 @@ class ClientPortsService(Service):
         tokens: Tokens,
         audit: Audit | None,
         find_authors: FindAuthors | None,
-        keeper: Keeper,
+        certificates: list[ServerMethod],
     ) -> None:
         config = member.config
         self.ports = ports
@@ -84,7 +82,7 @@ class ClientPortsService(Service):
             passwords=self._passwords,
             reconfiguration=reconfiguration,
             tokens=tokens,
-            certificates=CertificateService(member, keeper, reconfiguration).methods(),
+            certificates=certificates,
             find_authors=find_authors,
         )
         election_s = config.election_timeout_ms / 1000

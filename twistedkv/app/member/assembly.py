@@ -22,13 +22,13 @@ from twistedkv.app.data.opening import StorageService
 from twistedkv.app.data.urls import record_storage, recorded_since_s
 from twistedkv.app.member.api import ClientPortsService
 from twistedkv.app.member.auditfile import AuditLogService
-from twistedkv.app.member.certificates import share_authority
+from twistedkv.app.member.certificates import CertificatesService
 from twistedkv.app.member.ports import ClientPorts
 from twistedkv.app.member.raft import LeadershipService, PeerPortService, RaftService
-from twistedkv.app.pki.expiry import CertificateDates
-from twistedkv.app.pki.joining import become_voter
-from twistedkv.app.pki.keeper import Keeper
-from twistedkv.app.pki.options import tls_for_clients, tls_for_peers
+from twistedkv.app.pki.cluster.builder import build_certificates
+from twistedkv.app.pki.cluster.clients import SeenClients
+from twistedkv.app.pki.files.expiry import CertificateDates
+from twistedkv.app.pki.files.options import tls_for_clients, tls_for_peers, why_not_managed
 from twistedkv.app.platform import Platform
 from twistedkv.app.tree import OrderedMultiService
 from twistedkv.config.options import EXTENSIVE, Config
@@ -77,17 +77,20 @@ async def start_member(
     if process_metrics is not None:
         metrics.include(process_metrics)
     client_tls = ServerContext(tls_for_clients(config), reactor)
-    ports = ClientPorts(config, reactor, write_batch, client_tls, wall_time)
+    certificates: CertificatesService = tree.getServiceNamed("certificates")
+    seen = SeenClients(is_enabled=not why_not_managed(config))
+    ports = ClientPorts(config, reactor, write_batch, client_tls, wall_time, on_client=seen.saw)
 
     # Wait until no other process serves this member.
     preloader = None
     if config.standby:
         from twistedkv.app.member.standby import StandbyService  # imports SQLAlchemy
 
-        tree.add("standby", standby := StandbyService(config, reactor, ports, metrics, on_waiting))
+        standby = StandbyService(config, reactor, ports, metrics, on_waiting, certificates.share_authority)
+        tree.add("standby", standby)
         await tree.start_children()
         preloader = standby.preloader
-        await share_authority(config, reactor)  # the other process may have replaced the CA
+        await certificates.share_authority()  # the other process may have replaced the CA
 
     # Check the key files before a cluster is founded, because the next start would ignore the options for the cluster.
     tokens = open_tokens(config.auth_token, config.auth_token_ttl_s, monotonic, wall_time)
@@ -138,9 +141,18 @@ async def start_member(
 
     # Join the cluster, and catch up with its log.
     tree.add("certificate-expiry", dates := CertificateDates(_certificate_files(config), reactor, wall_time, contexts))
-    keeper = Keeper(member, contexts, ports.certificates, partial(share_authority, config, reactor))
+    managed = build_certificates(
+        member,
+        reconfiguration=reconfiguration,
+        random=platform.random,
+        contexts=contexts,
+        seen=seen,
+        connected_clients=ports.certificates,
+        renew=certificates.renew,
+        share=certificates.share_authority,
+    )
     site = peer_site(member, reconfiguration)
-    keeper.serve(site)
+    managed.others.serve(site)
     tree.add("peer-port", PeerPortService(config, peers, site.answer, storage.remotes))
     if config.log_in_storage:
         last_index = LastIndex(config.data_dir, lambda: applier.applied_index, storage.worker, reactor)
@@ -154,15 +166,14 @@ async def start_member(
         await member.state.database.make_durable()
         await storage.worker.run(healing.finish, config.data_dir)
         _log.warn("healed: the database is complete again, at revision {revision}", revision=applier.store.revision)
-    ports.on_client.append(keeper.saw)
-    tree.add("certificate-register", keeper)
+    tree.add("certificate-register", managed.keeper)
     await tree.start_children()
     if config.join and not config.replica:
-        await become_voter(member, reconfiguration)
+        await managed.become_voter()
 
     # Serve clients.
     v2_metrics = V2Metrics(applier.v2.counters, applier.v2.hub)
-    for collector in (dates, keeper, peer_metrics, MemberMetrics(member, reconfiguration), v2_metrics):
+    for collector in (dates, managed.keeper, peer_metrics, MemberMetrics(member, reconfiguration), v2_metrics):
         metrics.include(collector)
     audit = find_authors = None
     if config.audit_log:
@@ -187,7 +198,7 @@ async def start_member(
         tokens=tokens,
         audit=audit,
         find_authors=find_authors,
-        keeper=keeper,
+        certificates=managed.methods,
     )
     tree.add("client-ports", clients)
     tree.add("leadership", LeadershipService(member))  # after the ports, so that clients are served during a transfer

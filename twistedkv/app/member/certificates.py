@@ -1,115 +1,174 @@
-"""The service that creates and renews a member's own certificates."""
+"""The service that creates a member's own certificates, and is the only one that renews them."""
 
 from __future__ import annotations
 
-from typing import Final
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Final, TypeVar
 
-from twisted.application.service import Service
 from twisted.internet.defer import CancelledError, Deferred
-from twisted.internet.task import LoopingCall, deferLater
-from twisted.internet.threads import deferToThreadPool
+from twisted.internet.task import deferLater
 from twisted.logger import Logger
 
-from twistedkv.app.data.wal import check_wal_was_moved, wal_database
-from twistedkv.app.pki.authority import CertificateFileError, ensure_certificates, keeps_key_elsewhere
-from twistedkv.app.pki.automatic import with_own_certificates
-from twistedkv.app.pki.joining import join
-from twistedkv.app.pki.options import why_not_managed
+from twistedkv.app.data.wal import check_wal_was_moved, wal_database_of
+from twistedkv.app.pki.cluster.joining import join
+from twistedkv.app.pki.files.authority import keeps_key_elsewhere
+from twistedkv.app.pki.files.automatic import makes_certificates, renew_own_certificates, with_own_certificates
+from twistedkv.app.pki.files.directory import CertificateFileError
+from twistedkv.app.pki.files.options import why_not_managed
+from twistedkv.app.pki.files.signing import date_of
+from twistedkv.app.platform import Platform
 from twistedkv.config.options import Config
-from twistedkv.reactor import Reactor
 from twistedkv.storage.backend import BackendError
 from twistedkv.storage.encryption.sources import keyring_of
 from twistedkv.storage.keyring import MissingKeyError
+from twistedkv.waiting.periodic import PeriodicTask
 
-# Short, because a clock that was wrong at the start makes invalid certificates, and is often corrected soon after.
-_RENEWAL_S: Final = 3600.0
+if TYPE_CHECKING:  # slow to import
+    from twistedkv.storage.sql.log.dialect import LogDialect
+
+T = TypeVar("T")
+
+INTERVAL_S: Final = 0.5  # between two looks at the clocks. After a jump of the wall clock, certificates may be invalid.
+
+_RENEWAL_S: Final = 3600  # between two looks at the files
 _RETRY_S: Final = 1.0  # until the database can be reached
 
 _log = Logger()
 
 
-class CertificatesService(Service):
+@dataclass(frozen=True, slots=True)
+class _Period:
+    """The numbers of the current periods of :data:`_RENEWAL_S`. The files are checked when either one changes."""
+
+    of_wall_clock: int
+    of_timers: int  # these go on, whatever is done to the wall clock
+
+
+class CertificatesService(PeriodicTask):
     """Creates the certificates that the options do not name, and replaces them before they expire.
+
+    It needs neither a quorum nor the member's database, so it also serves a standby, and a member that cannot reach
+    the others because its certificates are invalid.
 
     Attributes:
         config: once the service has started, the options with all certificate files set.
     """
 
-    def __init__(self, config: Config, reactor: Reactor) -> None:
-        self.config = self._given = config
-        self._reactor = reactor
-        self._renewing = LoopingCall(self._renew)
-        self._renewing.clock = reactor
+    expected_errors = (CertificateFileError, OSError)
 
-    def startService(self) -> Deferred[None]:
-        """Create the certificates. If the WAL is in the database, so is the CA; a standby waits for that database."""
+    def __init__(self, config: Config, platform: Platform) -> None:
+        super().__init__(platform.reactor, INTERVAL_S)
+        self.config = config
+        self._given = config  # without the files that this service sets
+        self._platform = platform
+        self._checked_in: _Period | None = None
+        self._is_prepared = False
+        self._threads_at_files = 0  # calls that are replacing the CA's files on another thread
+
+    def startService(self) -> Deferred[None]:  # type: ignore[override]
+        """Join the cluster if the member was invited, and create the certificates.
+
+        If the WAL is in the database, so is the CA; a standby waits for that database.
+        """
         super().startService()
-        return Deferred.fromCoroutine(self._prepare()).addCallback(self._prepared)
+        return Deferred.fromCoroutine(self._prepare())
 
-    def stopService(self) -> None:
-        """Stop renewing the certificates."""
-        super().stopService()
-        if self._renewing.running:
-            self._renewing.stop()
+    def check(self) -> None:
+        """Renew the certificates each hour, and after the wall clock has jumped."""
+        # Between two files of another thread, a renewal could find no CA and create one.
+        if not self._is_prepared or self._threads_at_files:
+            return
+        period = self._period()
+        if period != self._checked_in:
+            self.renew()
+            self._checked_in = period
 
-    async def _prepare(self) -> Config:
-        config = self._given
-        if config.join:
-            config = self._given = await join(config, self._reactor)
-        database = wal_database(config) if config.makes_client_certificates or config.makes_peer_certificates else None
-        if database is None:
-            return with_own_certificates(config)
-        from twistedkv.app.pki.shared import shared_authority  # rarely used
+    def report(self, error: BaseException) -> None:
+        """Log why a renewal has failed."""
+        _log.warn("cannot renew the certificates: {error}", error=error)
 
-        def prepare() -> Config:
-            check_wal_was_moved(config, database)
-            with shared_authority(database, config.own_certificates_directory, keyring_of(config)):
-                return with_own_certificates(config)
+    def renew(self) -> None:
+        """Replace the certificates that are due now. TLS contexts reload changed files. Blocks briefly.
 
+        Raises:
+            CertificateFileError, OSError: the files cannot be used or written.
+        """
+        renew_own_certificates(self._given, self._platform)
+
+    async def share_authority(self) -> None:
+        """If the CA is also in the database, replace the earlier of the two copies by the later one.
+
+        Raises:
+            BackendError, CertificateFileError, OSError: see :func:`~twistedkv.app.pki.files.shared.shared_authority`.
+        """
+        if why_not_managed(self.config) or keeps_key_elsewhere(self.config.own_certificates_directory):
+            return
+        database = self._wal_database()
+        if database is not None:
+            await self._with_shared_authority(database, self.renew)  # a new CA needs new certificates
+
+    async def _prepare(self) -> None:
+        if self._given.join:
+            self._given = await join(self._given, self._platform)
+        if makes_certificates(self._given):
+            self._checked_in = self._period()
+            database = self._wal_database()
+            self.config = self._create() if database is None else await self._create_when_reachable(database)
+        else:
+            self.config = self._given
+        self._is_prepared = True
+        self.check_now()  # options may name the member's own files, which may have expired while it was off
+
+    def _create(self) -> Config:
+        return with_own_certificates(self._given, self._platform)
+
+    async def _create_when_reachable(self, database: LogDialect) -> Config:
+        """Create the certificates with the CA in the database. Only a standby waits if that cannot be reached."""
         is_waiting = False
         while True:
             try:
-                return await deferToThreadPool(self._reactor, self._reactor.getThreadPool(), prepare)
-            except CancelledError:
-                database.interrupt()  # the process cannot end while that thread waits for the server
-                raise
+                await self._in_thread(database, lambda: check_wal_was_moved(self._given, database))
+                return await self._with_shared_authority(database, self._create)
             except BackendError as error:
-                if not config.standby or isinstance(error, MissingKeyError):
+                if not self._given.standby or isinstance(error, MissingKeyError):
                     raise
                 if not is_waiting:
                     is_waiting = True
                     _log.info("waiting for the certificates in the database: {error}", error=error)
-            await deferLater(self._reactor, _RETRY_S)
+            await deferLater(self._clock, _RETRY_S)
 
-    def _prepared(self, config: Config) -> None:
-        self.config = config
-        self._renewing.start(_RENEWAL_S, now=False)
+    async def _with_shared_authority(self, database: LogDialect, use_files: Callable[[], T]) -> T:
+        """Call ``use_files`` on another thread, while the directory has the same CA as the database."""
+        from twistedkv.app.pki.files.shared import shared_authority  # rarely used
 
-    def _renew(self) -> None:
-        """Replace the certificates that expire soon. TLS contexts reload changed files."""
+        config = self._given
+        now = date_of(self._platform.wall_s())
+
+        def blocking() -> T:
+            with shared_authority(database, config.own_certificates_directory, keyring_of(config), now=now):
+                return use_files()
+
+        self._threads_at_files += 1
         try:
-            with_own_certificates(self._given)
-        except (CertificateFileError, OSError) as error:
-            _log.warn("cannot renew the certificates: {error}", error=error)
+            return await self._in_thread(database, blocking)
+        finally:
+            self._threads_at_files -= 1
 
+    async def _in_thread(self, database: LogDialect, blocking: Callable[[], T]) -> T:
+        try:
+            return await self._platform.in_thread(blocking)
+        except CancelledError:
+            database.interrupt()  # the process cannot end while that thread waits for the server
+            raise
 
-async def share_authority(config: Config, reactor: Reactor) -> None:
-    """If the CA is also in the database, replace the earlier of the two copies by the later one.
+    def _wal_database(self) -> LogDialect | None:
+        if not self._given.log_in_storage:
+            return None
+        return wal_database_of(self._platform.database(self._given))
 
-    Raises:
-        BackendError, CertificateFileError, OSError: see :func:`~twistedkv.app.pki.shared.shared_authority`.
-    """
-    directory = config.own_certificates_directory
-    if why_not_managed(config) or keeps_key_elsewhere(directory) or (database := wal_database(config)) is None:
-        return
-    from twistedkv.app.pki.shared import shared_authority  # rarely used
-
-    def share() -> None:
-        with shared_authority(database, directory, keyring_of(config)):
-            ensure_certificates(directory, days=365 * config.self_signed_cert_validity)
-
-    try:
-        await deferToThreadPool(reactor, reactor.getThreadPool(), share)
-    except CancelledError:
-        database.interrupt()
-        raise
+    def _period(self) -> _Period:
+        return _Period(
+            of_wall_clock=int(self._platform.wall_s() // _RENEWAL_S),
+            of_timers=int(self._clock.seconds() // _RENEWAL_S),
+        )

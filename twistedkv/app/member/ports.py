@@ -55,13 +55,18 @@ class ClientPorts:
     Args:
         tls: certificates for the URLs that need them.
         wall_s: returns the wall-clock time in seconds since 1970.
-
-    Attributes:
-        on_client: each is called with the certificate of each new connection, in DER.
+        on_client: called with the certificate of each new connection, in DER.
     """
 
     def __init__(
-        self, config: Config, reactor: Reactor, write_batch: WriteBatch, tls: ServerContext, wall_s: Callable[[], float]
+        self,
+        config: Config,
+        reactor: Reactor,
+        write_batch: WriteBatch,
+        tls: ServerContext,
+        wall_s: Callable[[], float],
+        *,
+        on_client: Callable[[bytes], None],
     ) -> None:
         self._config = config
         self._reactor = reactor
@@ -69,7 +74,7 @@ class ClientPorts:
         self._tls = tls
         self._max_message_bytes = config.max_request_bytes + GRPC_OVERHEAD_BYTES
         self.wall_s = wall_s
-        self.on_client: list[Callable[[bytes], None]] = []
+        self._on_client = on_client
         self._limits = Limits(concurrent_streams=min(config.max_concurrent_streams, 2**31 - 1))
         # Over TLS, etcd serves gRPC through Go's HTTP server (embed/serve.go), which does not limit the clients' pings,
         # so we limit them only without TLS. Go's server sends no pings either, but we do, to detect dead clients.
@@ -169,8 +174,7 @@ class ClientPorts:
                 return browsers
             if peer.common_name == INVITATION_NAME:
                 return invited
-            for tell in self.on_client:
-                tell(peer.certificate)
+            self._on_client(peer.certificate)
             return trusted
 
         def http2(peer: Peer) -> GrpcServerConnection:

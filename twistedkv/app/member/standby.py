@@ -6,7 +6,7 @@ ended, and when it has heard nothing from it for some seconds; see :mod:`twisted
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from enum import Enum
 from functools import partial
 from typing import Final
@@ -22,9 +22,8 @@ from twistedkv.api.standby import StandbyEndpoints, refused_methods
 from twistedkv.app.data.preloader import KeyPreloader
 from twistedkv.app.data.urls import without_password
 from twistedkv.app.data.wal import wal_database
-from twistedkv.app.member.certificates import share_authority
 from twistedkv.app.member.ports import ClientPorts
-from twistedkv.app.pki.authority import CertificateFileError
+from twistedkv.app.pki.files.directory import CertificateFileError
 from twistedkv.config.options import Config
 from twistedkv.reactor import Reactor
 from twistedkv.server.metrics.metrics import Metrics
@@ -50,6 +49,7 @@ class StandbyService(Service):
 
     Args:
         on_waiting: called once, if this process has to wait.
+        share_authority: gets a CA that the other process has put into the database.
 
     Attributes:
         preloader: has the keys, if this process had to wait.
@@ -59,7 +59,13 @@ class StandbyService(Service):
     """
 
     def __init__(
-        self, config: Config, reactor: Reactor, ports: ClientPorts, metrics: Metrics, on_waiting: Callable[[], None]
+        self,
+        config: Config,
+        reactor: Reactor,
+        ports: ClientPorts,
+        metrics: Metrics,
+        on_waiting: Callable[[], None],
+        share_authority: Callable[[], Awaitable[None]],
     ) -> None:
         database = wal_database(config)
         if database is None:
@@ -73,6 +79,7 @@ class StandbyService(Service):
         self._ports = ports
         self._metrics = metrics
         self._on_waiting = on_waiting
+        self._share_authority = share_authority
         self._replica = KeyReplica(database, config.value_cache_bytes, META_INSTALLED, self._decryption)
         self._standby = Standby(LockMonitor(database), StorageWorker(reactor), reactor, self._begin_waiting)
 
@@ -107,7 +114,7 @@ class StandbyService(Service):
         while True:
             await deferLater(self._reactor, _AUTHORITY_S)
             try:
-                await share_authority(self._config, self._reactor)
+                await self._share_authority()
             except BackendError:
                 pass  # Standby logs that the database is away
             except (CertificateFileError, OSError) as error:

@@ -1,1 +1,5 @@
-"""Creates certificates, shares the CA with a standby, and warns before a certificate expires."""
+"""The certificates that twistedkv creates itself. Using them for TLS is left to :mod:`twistedkv.protocols.tls`.
+
+:mod:`~twistedkv.app.pki.files` signs certificates and keeps them in directories. :mod:`~twistedkv.app.pki.cluster`
+builds on that, and lets the members of a cluster manage their certificates together.
+"""

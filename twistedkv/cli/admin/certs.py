@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import socket
 import ssl
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
@@ -24,7 +25,7 @@ from twistedkv.protocols.tls.certificates import common_name
 if TYPE_CHECKING:
     from cryptography import x509
 
-    from twistedkv.app.pki.authority import Certificates, Pair
+    from twistedkv.app.pki.files.directory import Certificates, Pair
 
 _TIMEOUT_S: Final = 5.0
 _ROLES: Final = ("ca", "server", "peer", "client")
@@ -72,9 +73,8 @@ _host_option = click.option(
 
 def _check_user(_: click.Context, __: click.Parameter, user: str) -> str:
     """Reject user names that are not valid as a common name or a file name."""
-    if user in (*_ROLES, "twistedkv-server", "twistedkv-peer", "twistedkv-invitation") or (
-        user and not re.fullmatch(r"[^/\0]{1,64}", user)
-    ):
+    is_reserved = user in (*_ROLES, "twistedkv-server", "twistedkv-peer", "twistedkv-invitation")
+    if is_reserved or not re.fullmatch(r"[^/\0]{0,64}", user):  # empty without --user
         raise click.BadParameter(f"cannot create a certificate for the user name {user!r}")
     return user
 
@@ -84,9 +84,11 @@ class _CreateByDefault(Group):
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         words = [each for before, each in pairwise(["", *args]) if before not in ("--ca", "--host", "--user")]
-        if args and args[0] not in ctx.help_option_names and self.commands.keys().isdisjoint(words):
+        names_a_command = any(word in self.commands for word in words)
+        if args and args[0] not in ctx.help_option_names and not names_a_command:
             for typed in words:
-                if not Path(typed).is_dir() and (advice := self._advice_for(typed.lower())):
+                advice = "" if Path(typed).is_dir() else self._advice_for(typed.lower())
+                if advice:
                     text = f"No such command {typed!r}. {advice}"
                     raise click.UsageError(f"{text} To create a directory with this name: certs create {typed}", ctx)
             args = ["create", *args]
@@ -152,26 +154,42 @@ def create(directory: str, authority: str | None, hosts: tuple[str, ...], user: 
       tkv certs create a --ca ca --host 10.0.0.1
       tkv certs create users --ca ca --user alice
     """
-    from twistedkv.app.pki import authority as files  # slow to import, and only needed here
-
+    if user and hosts:
+        raise click.UsageError("--user and --host cannot be used together: the certificate of a user has no hosts")
     if user:
-        if hosts:
-            raise click.UsageError("--user and --host cannot be used together: the certificate of a user has no hosts")
-        before = _read_certificates(directory, [user])
-        with as_command_error(files.CertificateFileError, OSError):
-            pair = files.issue_user_certificate(directory, user, authority)
-        _print_files({user: pair}, before)
-        return
+        _create_for_user(directory, authority, user)
+    else:
+        _create_for_member(directory, authority, hosts)
+
+
+def _create_for_user(directory: str, authority: str | None, user: str) -> None:
+    from twistedkv.app.pki.files.directory import CertificateFileError  # slow to import
+    from twistedkv.app.pki.files.issuing import issue_user_certificate
+
+    before = _read_certificates(directory, [user])
+    with as_command_error(CertificateFileError, OSError):
+        pair = issue_user_certificate(directory, user, authority, now=datetime.now(UTC))
+    _print_files({user: pair}, before)
+
+
+def _create_for_member(directory: str, authority: str | None, hosts: tuple[str, ...]) -> None:
+    from twistedkv.app.pki.files.directory import CertificateFileError, Certificates, read_certificate  # slow to import
+    from twistedkv.app.pki.files.issuing import ensure_certificates, issue_certificates
+    from twistedkv.app.pki.files.signing import host_names
+
     if authority is not None and {".crt", ".pem"}.isdisjoint(each.suffix for each in Path(authority).glob("*")):
         # If there are other certificates, the CA may have a wrong name, which is reported below.
         click.echo(f"Creating a new CA in {authority}.", err=True)
     before = _read_certificates(directory)
-    hosts = (*_hosts_of(before.get("server")), *hosts)
-    with as_command_error(files.CertificateFileError, OSError):
+    with suppress(OSError, ValueError):  # a missing or damaged certificate has no hosts to keep
+        old = read_certificate(Certificates.at(Path(directory)).server)
+        hosts = (*host_names(old), *hosts)
+    now = datetime.now(UTC)
+    with as_command_error(CertificateFileError, OSError):
         if authority is None:
-            made = files.ensure_certificates(directory, hosts)
+            made = ensure_certificates(directory, (socket.gethostname(), *hosts), now=now)
         else:
-            made = files.issue_certificates(directory, authority, hosts)
+            made = issue_certificates(directory, authority, hosts, now=now)
     _print_member_files(made, before)
 
 
@@ -200,11 +218,12 @@ def renew(directory: str | None, authority: str | None, hosts: tuple[str, ...], 
             raise click.UsageError("--ca and --host require a DIRECTORY")
         register.renew_connection(force)
         return
-    from twistedkv.app.pki import authority as files
+    from twistedkv.app.pki.files.directory import CertificateFileError  # slow to import
+    from twistedkv.app.pki.files.issuing import renew_certificates
 
     before = _read_certificates(directory)
-    with as_command_error(files.CertificateFileError, OSError):
-        made = files.renew_certificates(directory, authority, hosts=hosts)
+    with as_command_error(CertificateFileError, OSError):
+        made = renew_certificates(directory, authority, hosts, now=datetime.now(UTC))
     _print_member_files(made, before)
 
 
@@ -217,24 +236,17 @@ def _read_certificates(directory: str, names: Iterable[str] = _ROLES) -> dict[st
     return found
 
 
-def _hosts_of(certificate: bytes | None) -> list[str]:
-    """The hosts of a certificate; none if it is missing or damaged, because then it is replaced."""
-    from cryptography import x509
-
-    with suppress(ValueError, x509.ExtensionNotFound):
-        extensions = x509.load_pem_x509_certificate(certificate or b"").extensions
-        names = extensions.get_extension_for_class(x509.SubjectAlternativeName).value
-        return [str(name.value) for name in names if isinstance(name, x509.DNSName | x509.IPAddress)]
-    return []
-
-
 def _print_files(pairs: dict[str, Pair], before: dict[str, bytes]) -> None:
     """Print the paths of the files, and on standard error what has changed."""
     changes: dict[str, list[str]] = {"created": [], "replaced": [], "kept": []}
     for name, pair in pairs.items():
         click.echo(f"{name}: {pair.certificate} {pair.key}")
-        is_kept = before.get(name) == pair.certificate.read_bytes()
-        changes["kept" if is_kept else "replaced" if name in before else "created"].append(name)
+        if name not in before:
+            changes["created"].append(name)
+        elif before[name] != pair.certificate.read_bytes():
+            changes["replaced"].append(name)
+        else:
+            changes["kept"].append(name)
     for change, names in changes.items():
         if names:
             click.echo(f"{change}: {', '.join(names)}", err=True)
@@ -242,8 +254,11 @@ def _print_files(pairs: dict[str, Pair], before: dict[str, bytes]) -> None:
 
 def _print_member_files(files: Certificates, before: dict[str, bytes]) -> None:
     """Print the paths of a member's files, what has changed, and the hosts in its certificate."""
-    _print_files(dict(zip(_ROLES, (files.ca, files.server, files.peer, files.client), strict=True)), before)
-    click.echo(f"hosts: {' '.join(_hosts_of(files.server.certificate.read_bytes()))}", err=True)
+    from twistedkv.app.pki.files.directory import read_certificate
+    from twistedkv.app.pki.files.signing import host_names
+
+    _print_files({"ca": files.ca, "server": files.server, "peer": files.peer, "client": files.client}, before)
+    click.echo(f"hosts: {' '.join(host_names(read_certificate(files.server)))}", err=True)
 
 
 @certs.command("show")
@@ -310,9 +325,8 @@ def subject_text(certificate: x509.Certificate) -> str:
 
 
 def _certificate_row(place: str, certificate: x509.Certificate, now: datetime) -> tuple[str, str, str, str, str]:
-    from cryptography import x509
+    from twistedkv.app.pki.files.signing import hosts_of
 
-    named = [each.value for each in certificate.extensions if isinstance(each.value, x509.SubjectAlternativeName)]
     end = certificate.not_valid_after_utc
     left = (end - now) // timedelta(days=1)
     return (
@@ -320,5 +334,5 @@ def _certificate_row(place: str, certificate: x509.Certificate, now: datetime) -
         subject_text(certificate),
         f"{end:%Y-%m-%d}",
         str(left) if left >= 0 else "expired",
-        " ".join(str(host.value) for hosts in named for host in hosts),
+        " ".join(str(host.value) for host in hosts_of(certificate)),
     )

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
+from dataclasses import asdict, astuple, dataclass
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -44,6 +45,17 @@ _KINDS: Final = {
     pb.Issued.USER_INVITATION: "user invitation",
     pb.Issued.MEMBER_INVITATION: "member invitation",
 }
+
+
+@dataclass(frozen=True, slots=True)
+class _Row:
+    """A line of ``certs list``. The names of the fields are those of its JSON."""
+
+    name: str
+    kind: str
+    id: str
+    valid_until: str
+    state: str
 
 
 async def _ask(channel: Channel, method: Method[Q, R], request: Q) -> R:
@@ -96,16 +108,22 @@ async def invite_member(channel: Channel, name: str, replica: bool, local: bool)
     The member creates its keys, gets its certificates, joins as a learner, and votes when it has caught up. The same
     command starts it again later.
     """
+    if not _is_member_name(name):
+        text = f"a member cannot have the name {name!r}; use letters, digits and dashes"
+        raise CommandError(text, Status.BAD_ARGUMENTS)
+    invitation = await _invite(channel, pb.InviteRequest(name=name, is_member=True, allows_loopback=local))
+    line = "twistedkv --join {} --replica" if replica else "twistedkv --join {}"
+    where = "with ports of its own, such as those of --address=127.0.0.2" if local else f"on the machine of {name}"
+    _show_line(invitation, line, where)
+
+
+def _is_member_name(name: str) -> bool:
     from twistedkv.config.types import NAME
 
-    with suppress(ValueError):
-        if "/" not in name and NAME.parse(name) == name:  # it also names the data directory
-            invitation = await _invite(channel, pb.InviteRequest(name=name, is_member=True, allows_loopback=local))
-            where = (
-                "with ports of its own, such as those of --address=127.0.0.2" if local else f"on the machine of {name}"
-            )
-            return _show_line(invitation, "twistedkv --join {}" + " --replica" * replica, where)
-    raise CommandError(f"a member cannot have the name {name!r}; use letters, digits and dashes", Status.BAD_ARGUMENTS)
+    try:
+        return "/" not in name and NAME.parse(name) == name  # it also names the data directory
+    except ValueError:
+        return False
 
 
 @click.command("invite", cls=Command, example="user invite shop")
@@ -135,30 +153,54 @@ async def list_certificates(channel: Channel) -> None:
 
     A certificate from `certs create` is listed once it has been used to connect.
     """
+    response = await _ask(channel, methods.LIST_CERTIFICATES, pb.ListRequest())
+    rows = _rows(response, datetime.now(UTC).timestamp())
+    titles = ("NAME", "KIND", "ID", "VALID UNTIL (UTC)", "STATE")
+    show_table(titles, [astuple(row) for row in rows], [asdict(row) for row in rows])
+    if response.authority.stage != pb.STEADY:
+        _say("The CA is being replaced; `tkv certs rotate-ca` shows who still needs the old one.")
+    _warn_of_outsiders(response)
+
+
+def _rows(response: pb.RegisterResponse, now_s: float) -> list[_Row]:
+    """First the CAs, then the certificates of members, and then those of clients and the open invitations."""
     from cryptography import x509
 
     from twistedkv.protocols.tls.certificates import common_name, key_id
 
-    response = await _ask(channel, methods.LIST_CERTIFICATES, pb.ListRequest())
-    now_s, rows = datetime.now(UTC).timestamp(), []
     authorities = [x509.load_der_x509_certificate(each) for each in response.authority.certificates]
-    newest = common_name(authorities[-1])
-    for each in authorities:
-        state = "valid" if common_name(each) == newest else "being replaced"
-        end = _time(each.not_valid_after_utc.timestamp())
-        rows.append((common_name(each) or "", "CA", key_id(each.public_key())[:8], end, state))
-    for issued in sorted(response.issued, key=lambda each: (not each.member, each.name, each.use, each.key)):
-        state = "valid" if issued.issuer == newest else "valid, from the old CA"
-        state = "revoked" if issued.is_revoked else "expired" if issued.expires <= now_s else state
-        if not issued.redeemed_by:
-            kind = ("member's " if issued.member else "") + _KINDS[issued.use]
-            rows.append((printable(issued.name.encode()), kind, issued.key[:8], _time(issued.expires), state))
-    fields = ("name", "kind", "id", "valid_until", "state")
-    value = [dict(zip(fields, row, strict=True)) for row in rows]
-    show_table(("NAME", "KIND", "ID", "VALID UNTIL (UTC)", "STATE"), rows, value)
-    if response.authority.stage:
-        _say("The CA is being replaced; `tkv certs rotate-ca` shows who still needs the old one.")
-    _warn_of_outsiders(response)
+    newest_name = common_name(authorities[-1])
+    rows = [
+        _Row(
+            name=common_name(authority) or "",
+            kind="CA",
+            id=key_id(authority.public_key())[:8],
+            valid_until=_time(authority.not_valid_after_utc.timestamp()),
+            state="valid" if common_name(authority) == newest_name else "being replaced",
+        )
+        for authority in authorities
+    ]
+    listed = [each for each in response.issued if not each.redeemed_by]
+    listed.sort(key=lambda each: (not each.member, each.name, each.use, each.key))
+    rows += [
+        _Row(
+            name=printable(issued.name.encode()),
+            kind=f"member's {_KINDS[issued.use]}" if issued.member else _KINDS[issued.use],
+            id=issued.key[:8],
+            valid_until=_time(issued.expires),
+            state=_state(issued, newest_name, now_s),
+        )
+        for issued in listed
+    ]
+    return rows
+
+
+def _state(issued: pb.Issued, newest_name: str | None, now_s: float) -> str:
+    if issued.is_revoked:
+        return "revoked"
+    if issued.expires <= now_s:
+        return "expired"
+    return "valid" if issued.issuer == newest_name else "valid, from the old CA"
 
 
 def _time(seconds: float) -> str:
@@ -226,63 +268,109 @@ async def rotate_ca(channel: Channel, force: bool, yes: bool, timeout_s: float) 
     within ten minutes of their next use; others run `tkv certs renew`, and connect again. If the command ends before
     that, run it again to continue.
     """
-    status = await _ask(channel, methods.ROTATE, pb.RotateRequest())
-    printed = set[str]()
-    while (status := await _show_progress(channel, status, force, timeout_s, printed)).authority.stage != pb.STEADY:
-        if not yes and sys.stdin.isatty():
-            _confirm()
-        status = await _ask(channel, methods.ROTATE, pb.RotateRequest(finishes=True, is_forced=force))
+    rotation = Rotation(
+        channel,
+        cert_file=Target.of(settings()).tls.cert_file,
+        is_forced=force,
+        timeout_s=timeout_s,
+        confirm=_confirm if not yes and sys.stdin.isatty() else None,
+    )
+    await rotation.run()
     click.echo("The CA was replaced.")
 
 
-async def _show_progress(
-    channel: Channel, status: pb.RegisterResponse, force: bool, timeout_s: float, printed: set[str]
-) -> pb.RegisterResponse:
-    """Follow the replacement until it has ended, or the cluster has to be told to drop the old CA."""
-    from twisted.internet.task import deferLater
+class Rotation:
+    """Begins or continues the replacement of the CA, and shows its progress until it has ended.
 
-    def print_news(lines: Iterable[str]) -> None:
+    Args:
+        cert_file: the certificate of ``channel``, which may need a renewal, too.
+        timeout_s: how long to wait for members and clients, before and after the decision to drop the old CA.
+        confirm: asks the user before the old CA is dropped, and raises an error to keep it.
+    """
+
+    def __init__(
+        self, channel: Channel, *, cert_file: str, is_forced: bool, timeout_s: float, confirm: Callable[[], None] | None
+    ) -> None:
+        self._channel = channel
+        self._cert_file = cert_file
+        self._is_forced = is_forced
+        self._timeout_s = timeout_s
+        self._confirm = confirm
+        self._printed: set[str] = set()
+
+    async def run(self) -> None:
+        """Return when the old CA has been dropped. Raises CommandError if others still need it after the timeout."""
+        status = await _ask(self._channel, methods.ROTATE, pb.RotateRequest())
+        status = await self._follow(status)
+        while status.authority.stage != pb.STEADY:
+            if self._confirm is not None:
+                self._confirm()
+            finish = pb.RotateRequest(finishes=True, is_forced=self._is_forced)
+            status = await _ask(self._channel, methods.ROTATE, finish)
+            status = await self._follow(status)
+
+    async def _follow(self, status: pb.RegisterResponse) -> pb.RegisterResponse:
+        """Follow the replacement until it has ended, or the cluster has to be told to drop the old CA."""
+        from twisted.internet.task import deferLater
+
+        clock = self._channel.reactor
+        end_s = clock.seconds() + self._timeout_s
+        with live(self._print_news) as display:
+            while status.authority.stage != pb.STEADY:
+                awaited = _awaited(status)
+                display([_STAGES[status.authority.stage], *(f"  waiting for {name}" for name in awaited)])
+                if awaited and status.authority.stage != pb.TRUSTING:
+                    await self._renew_own(status)
+                if self._has_to_decide(status):
+                    break
+                if awaited and clock.seconds() > end_s:
+                    raise CommandError(
+                        f"the old CA is still needed by {', '.join(awaited)}",
+                        hint="a member has to run; a client has to run `tkv certs renew` and connect again, or be "
+                        "revoked; then run this command again",
+                    )
+                await deferLater(clock, _POLL_S)
+                self._channel.reconnect()  # with the files that were renewed meanwhile
+                status = await _ask(self._channel, methods.LIST_CERTIFICATES, pb.ListRequest())
+        return status
+
+    def _has_to_decide(self, status: pb.RegisterResponse) -> bool:
+        """Whether it is time to tell the cluster to drop the old CA, or to wait for nobody."""
+        authority = status.authority
+        if authority.stage == pb.TRUSTING:
+            return False
+        if self._is_forced and not authority.is_forced:  # also if an earlier command has told it to finish
+            return True
+        return authority.stage == pb.CLIENTS and not status.waiting_for and not authority.finishes
+
+    async def _renew_own(self, status: pb.RegisterResponse) -> None:
+        """Renew this command's certificate if it is from the old CA. A member does that for its own ``client.crt``."""
+        from cryptography import x509
+
+        from twistedkv.protocols.tls.certificates import key_id
+
+        own = x509.load_pem_x509_certificate(Path(self._cert_file).read_bytes())
+        own_id = key_id(own.public_key())
+        newest = x509.load_der_x509_certificate(status.authority.certificates[-1])
+        is_of_client = any(each.key == own_id and not each.member for each in status.issued)
+        if is_of_client and own.issuer != newest.subject:
+            await self._channel.renewal.renew()
+
+    def _print_news(self, lines: Iterable[str]) -> None:
+        """Without a terminal, each line of the progress is printed once."""
         for line in lines:
-            if line not in printed:
-                printed.add(line)
+            if line not in self._printed:
+                self._printed.add(line)
                 click.echo(line)
 
-    end_s = channel.reactor.seconds() + timeout_s
-    with live(print_news) as display:
-        while (stage := status.authority.stage) != pb.STEADY:
-            names = [printable(each.encode()) for each in status.waiting_for[:_MAX_NAMES]]
-            if more := len(status.waiting_for) - len(names):
-                names.append(f"{more} more, which `tkv certs list` shows")
-            display([_STAGES[stage], *(f"  waiting for {name}" for name in names)])
-            if stage != pb.TRUSTING:
-                if names:
-                    await _renew_own(channel, status)
-                is_ready = stage == pb.CLIENTS and not names and not status.authority.finishes
-                if is_ready or (force and not status.authority.is_forced):
-                    break
-            if names and channel.reactor.seconds() > end_s:
-                raise CommandError(
-                    f"the old CA is still needed by {', '.join(names)}",
-                    hint="a member has to run; a client has to run `tkv certs renew` and connect again, or be revoked; "
-                    "then run this command again",
-                )
-            await deferLater(channel.reactor, _POLL_S)
-            channel.reconnect()  # with the files that were renewed meanwhile
-            status = await _ask(channel, methods.LIST_CERTIFICATES, pb.ListRequest())
-    return status
 
-
-async def _renew_own(channel: Channel, status: pb.RegisterResponse) -> None:
-    """Renew this command's certificate if it is from the old CA. A member does that for the one in its directory."""
-    from cryptography import x509
-
-    from twistedkv.protocols.tls.certificates import key_id
-
-    files = Target.of(settings()).tls
-    own = x509.load_pem_x509_certificate(Path(files.cert_file).read_bytes())
-    is_old = own.issuer != x509.load_der_x509_certificate(status.authority.certificates[-1]).subject
-    if is_old and any(each.key == key_id(own.public_key()) and not each.member for each in status.issued):
-        await channel.renewal.renew()
+def _awaited(status: pb.RegisterResponse) -> list[str]:
+    """The first of those that the replacement waits for."""
+    names = [printable(each.encode()) for each in status.waiting_for[:_MAX_NAMES]]
+    more = len(status.waiting_for) - len(names)
+    if more:
+        names.append(f"{more} more, which `tkv certs list` shows")
+    return names
 
 
 def _confirm() -> None:

@@ -8,7 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from twistedkv.app.pki.authority import Certificates, own_key
+from twistedkv.app.pki.files.directory import Certificates, own_key
 from twistedkv.cli.failures import CommandError, Status
 from twistedkv.client.finding.profiles import Profile, profiles_file
 from twistedkv.client.invitations import attempts_in, begin_attempt, name_of, redeem

@@ -11,7 +11,6 @@ from typing import Any, Final
 from cryptography import x509
 from OpenSSL import SSL, crypto
 from twisted.internet import ssl
-from twisted.internet.abstract import isIPAddress
 from twisted.internet.defer import Deferred, TimeoutError
 from twisted.internet.error import ConnectionAborted
 from twisted.internet.interfaces import (
@@ -28,6 +27,7 @@ from twisted.python.failure import Failure
 from twisted.web.iweb import IPolicyForHTTPS
 from zope.interface import implementer
 
+from twistedkv.config.urls import is_address
 from twistedkv.protocols.sockets.transport import ProtocolFactory
 from twistedkv.protocols.tls.certificates import alternative_names, is_good_for
 from twistedkv.protocols.tls.contexts import CLIENT_ALPN, CertificateError, TLSConfig, client_context
@@ -93,7 +93,7 @@ def _verify(connection: Any, certificate: crypto.X509, code: int, depth: int, is
     except (ValueError, x509.InvalidVersion, x509.UnsupportedGeneralNameType) as error:  # OpenSSL is less strict
         raise _RefusedCertificateError(_CODES.ERR_APPLICATION_VERIFICATION, f"it cannot be read: {error}") from error
     if not matches:
-        kind = "IP address" if _is_address(host) else "Hostname"
+        kind = "IP address" if is_address(host) else "Hostname"
         message = f"{kind} mismatch, certificate is not valid for '{host}'."
         raise _RefusedCertificateError(_CODES.ERR_HOSTNAME_MISMATCH, message)
     return True
@@ -103,10 +103,6 @@ def _is_for(certificate: x509.Certificate, host: str) -> bool:
     if host.count(".") == 1:  # as in OpenSSL, a wildcard for a top-level domain matches nothing
         return host.lower() in map(str.lower, alternative_names(certificate)[1])
     return is_good_for(certificate, host)
-
-
-def _is_address(host: str) -> bool:
-    return ":" in host or isIPAddress(host)
 
 
 @implementer(IOpenSSLClientConnectionCreator)
@@ -124,7 +120,7 @@ class HTTPSOptions:
         connection = _HostConnection(self._context)
         connection.host = self._host
         connection.set_alpn_protos([b"http/1.1"])
-        if not _is_address(self._host):  # RFC 6066 §3
+        if not is_address(self._host):  # RFC 6066 §3
             connection.set_tlsext_host_name(self._host.encode())
         return connection
 

@@ -1,7 +1,7 @@
 """The register of the certificates that a cluster manages itself: its CAs, the issued keys, and each member's progress.
 
 The register has no private keys, and no rules but two: a change is applied only if nobody has changed its records since
-they were read, and the keys of a removed member are revoked. :mod:`twistedkv.app.pki.keeper` decides everything else.
+they were read, and the keys of a removed member are revoked. :mod:`twistedkv.app.pki.cluster` decides everything else.
 
 As for the feature level, the entry is a range request, which etcd ignores.
 """
@@ -50,7 +50,8 @@ class Register:
 
     def restore(self, other: Register) -> None:
         """Take over the records of ``other``; do not use ``other`` afterwards."""
-        self._records, self.revoked = other._records, other.revoked
+        self._records = other._records
+        self.revoked = other.revoked
         self.changes += 1
 
     @property
@@ -64,12 +65,16 @@ class Register:
         return found.issued if found.version else None
 
     def all_issued(self) -> list[Issued]:
-        """What is known about all keys."""
+        """What is known about all keys, in an order that differs between members."""
         return [each.issued for each in self._records.values() if each.HasField("issued")]
 
     def progress(self, member_id: int) -> Progress:
         """What a member has reported; empty if it has reported nothing."""
         return self._current(Record(progress=Progress(member=member_id))).progress
+
+    def has_reported(self, member_id: int) -> bool:
+        """Whether a member has ever reported its progress, and so follows the register."""
+        return self.progress(member_id).member != 0
 
     def entry(self, records: Iterable[Record]) -> InternalRaftRequest:
         """The entry that writes these records, unless one of them is changed after this call."""
@@ -97,12 +102,14 @@ class Register:
         shared = {key for each in others for key in self.progress(each).keys}
         progress = self.progress(member_id)
         for issued in self.all_issued():
-            if (issued.member == member_id or issued.key in progress.keys) and issued.key not in shared:
+            is_of_member = issued.member == member_id or issued.key in progress.keys
+            if is_of_member and issued.key not in shared:
                 self._write(revocation(issued), write)
-        if progress.member:
+        if self.has_reported(member_id):
             self._write(Record(progress=progress, is_deleted=True), write)
 
     def _current(self, record: Record) -> Record:
+        """The stored record about the same thing as ``record``; an empty one with version 0 if there is none."""
         return self._records.get(_key_of(record)) or Record()
 
     def _write(self, record: Record, write: Write) -> None:

@@ -191,7 +191,7 @@ raft_log_owner = Table(  # a single row, after the first start
     "raft_log_owner", log_metadata, Column("process", String(64), primary_key=True)
 )
 
-authority = Table(  # a single row, and only if twistedkv.app.pki.shared has created it
+authority = Table(  # a single row, and only if twistedkv.app.pki.files.shared has created it
     "certificate_authority",
     log_metadata,
     Column("certificate", LargeBinary, nullable=False),

@@ -7,11 +7,11 @@ from pathlib import Path
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.support.pki import ensure_certificates, issue_user_certificate, with_own_certificates
 from tests.support.services import ServingMember
 from twistedkv.app.member.console import MemberLogin
-from twistedkv.app.pki.authority import Pair, ensure_certificates, issue_user_certificate
-from twistedkv.app.pki.automatic import with_own_certificates
-from twistedkv.app.pki.options import tls_for_other_members
+from twistedkv.app.pki.files.directory import Pair
+from twistedkv.app.pki.files.options import tls_for_other_members
 from twistedkv.config.load import load_config
 from twistedkv.console.sessions import LoginMethod, Session
 from twistedkv.protocols.rpc import Peer

@@ -14,13 +14,13 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.support.fakes import Recorder, Wire
 from tests.support.grpcpeers import Counts, framed
 from tests.support.httpfakes import parse, request
-from tests.support.keepers import id_of
+from tests.support.pki import issue_user_certificate, renew_certificates, with_own_certificates
 from twistedkv.api.http.site import HTTPSite
 from twistedkv.app.member.ports import ClientPorts
-from twistedkv.app.pki.authority import Certificates, Pair, issue_user_certificate, read_certificate, renew_certificates
-from twistedkv.app.pki.automatic import with_own_certificates
-from twistedkv.app.pki.options import tls_for_clients, tls_for_peers
-from twistedkv.app.pki.ownfiles import OwnFiles
+from twistedkv.app.pki.cluster.ownfiles import OwnFiles
+from twistedkv.app.pki.cluster.records import id_of
+from twistedkv.app.pki.files.directory import Certificates, Pair, read_certificate
+from twistedkv.app.pki.files.options import tls_for_clients, tls_for_peers
 from twistedkv.config.load import load_config
 from twistedkv.pb import methods
 from twistedkv.protocols.rpc import Call, MethodTable, ServerMethod
@@ -43,8 +43,7 @@ class CertificateTests(SynchronousTestCase):
         self.files, self.made = OwnFiles(config), Certificates.at(self.home)
         self.called: list[str] = []
         self.seen: list[bytes] = []
-        self.ports = ports = self.listen(tls_for_clients(config))
-        ports.on_client.append(self.seen.append)
+        self.ports = self.listen(tls_for_clients(config))
 
     def listen(self, tls: TLSConfig) -> ClientPorts:
         def handle(call: Call) -> None:
@@ -52,7 +51,12 @@ class CertificateTests(SynchronousTestCase):
             call.reply(b"")
 
         ports = ClientPorts(
-            self.config, self.reactor, WriteBatch(self.reactor), ServerContext(tls, self.reactor), float
+            self.config,
+            self.reactor,
+            WriteBatch(self.reactor),
+            ServerContext(tls, self.reactor),
+            float,
+            on_client=self.seen.append,
         )
         table = MethodTable(ServerMethod(each, handle) for each in METHODS)
         site = HTTPSite(None, float, ports.gateway(table, Counts()))

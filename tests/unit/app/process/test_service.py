@@ -16,10 +16,10 @@ from twisted.internet.testing import MemoryReactorClock
 from twisted.logger import LogEvent, formatEvent, globalLogPublisher
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.support.pki import issue_certificates
 from tests.unit.app.fakes import FakeAssembly, SlowService
 from twistedkv.app import service
 from twistedkv.app.data.directory import DataDirectory
-from twistedkv.app.pki.authority import issue_certificates
 from twistedkv.app.process.launch import HALTED_STATUS, REMOVED_STATUS, START_FAILED_STATUS, Launch
 from twistedkv.app.process.service import MemberProcess, make_service
 from twistedkv.app.service import MemberService, use_monotonic_time

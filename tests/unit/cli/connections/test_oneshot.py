@@ -11,7 +11,7 @@ from twisted.internet.threads import deferToThread
 from twisted.trial.unittest import TestCase
 
 from tests.support.fakes import record_http1
-from twistedkv.app.pki.authority import ensure_certificates
+from tests.support.pki import ensure_certificates
 from twistedkv.cli.connections.oneshot import BlockingConnection
 from twistedkv.client.transport.endpoints import Endpoint
 from twistedkv.errors import Code, EmptyKeyError, RPCError

@@ -11,7 +11,8 @@ from twisted.internet.error import ConnectionAborted, ConnectionRefusedError, DN
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.memorycluster import MemoryClusterCase
-from twistedkv.app.pki.authority import Certificates, ensure_certificates
+from tests.support.pki import ensure_certificates
+from twistedkv.app.pki.files.directory import Certificates
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.endpoints import ConnectError, Endpoint, SettingNames
 from twistedkv.pb.methods import RANGE
@@ -161,7 +162,7 @@ class HandshakeTests(MemoryClusterCase):
 
     def test_expired_client_certificate(self) -> None:
         """An expired client certificate is reported as such, and not as one from an unknown CA."""
-        old = ensure_certificates(self.mktemp(), now=lambda: datetime.now(UTC) - timedelta(days=500))
+        old = ensure_certificates(self.mktemp(), now=datetime.now(UTC) - timedelta(days=500))
         self.serve(str(old.ca.certificate))
         tls = TLSConfig(str(old.client.certificate), str(old.client.key), self.ca)
         self.assertReason(self.call(tls=tls), "the client certificate has expired")

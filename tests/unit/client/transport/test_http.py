@@ -20,7 +20,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.certificates import authority, signed_pair
 from tests.support.fakes import Recorder, Wire
-from twistedkv.app.pki.authority import Pair
+from twistedkv.app.pki.files.directory import Pair
 from twistedkv.client.transport.channel import CONNECT_TIMEOUT_S, TIMEOUT_S, Channel
 from twistedkv.client.transport.endpoints import Endpoint
 from twistedkv.client.transport.http import HTTPClient, HTTPResponse

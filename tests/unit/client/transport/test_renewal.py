@@ -15,7 +15,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.support.certificates import authority
 from tests.support.logs import logged_warnings
 from tests.support.memorycluster import MemoryClusterCase
-from twistedkv.app.pki.authority import ensure_certificates
+from tests.support.pki import ensure_certificates
 from twistedkv.client.transport.renewal import LOOK_S, Renewal, check_file, is_check_due
 from twistedkv.errors import Code, KVError, RPCError
 from twistedkv.pb.certificates_pb2 import RenewResponse

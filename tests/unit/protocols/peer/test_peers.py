@@ -11,8 +11,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.fakes import FakeSocket, Recorder
 from tests.support.peernet import CLUSTER, Network, pieces
+from tests.support.pki import ensure_certificates
 from tests.unit.protocols.peer.network import APPEND, HEARTBEAT, VOTE, NetworkCase, append, snapshot
-from twistedkv.app.pki.authority import ensure_certificates
 from twistedkv.protocols.http1.bodies import chunk
 from twistedkv.protocols.peer.msgappv2 import MessageEncoder, StreamKind
 from twistedkv.protocols.peer.peers import MAX_REMOTES

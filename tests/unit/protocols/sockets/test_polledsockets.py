@@ -9,9 +9,10 @@ from twisted.internet.task import deferLater
 from twisted.trial.unittest import TestCase
 
 from tests.support.fakes import FakeGrpc, Recorder, record_http1
+from tests.support.pki import ensure_certificates
 from tests.unit.protocols.sockets.polled import BIG, MAX_TURNS, Client, Link, PlainCase, RealCase, Scripted, reactor
 from tests.unit.protocols.tls.configs import client_config, server_config
-from twistedkv.app.pki.authority import Certificates, ensure_certificates
+from twistedkv.app.pki.files.directory import Certificates
 from twistedkv.protocols.http2.frames import PREFACE
 from twistedkv.protocols.port import HTTPPort
 from twistedkv.protocols.sockets.poller import Poller

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from twistedkv.app.pki.authority import Certificates
+from twistedkv.app.pki.files.directory import Certificates
 from twistedkv.protocols.tls.contexts import TLSConfig
 
 

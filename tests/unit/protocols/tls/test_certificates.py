@@ -17,9 +17,9 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.support.certificates import authority, certificate, signed_pair
 from tests.support.logs import logged_warnings
 from tests.support.peernet import Network
+from tests.support.pki import ensure_certificates, with_own_certificates
 from tests.support.revocation import revocation_list
-from twistedkv.app.pki.authority import Certificates, Pair, ensure_certificates
-from twistedkv.app.pki.automatic import with_own_certificates
+from twistedkv.app.pki.files.directory import Certificates, Pair
 from twistedkv.config.load import load_config
 from twistedkv.protocols.peer import origin
 from twistedkv.protocols.tls.certificates import is_good_for

@@ -18,9 +18,9 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.certificates import authority, signed_pair
 from tests.support.fakes import FakeSocket, Recorder, Wire
+from tests.support.pki import ensure_certificates
 from tests.support.revocation import revocation_list
 from tests.unit.protocols.tls.configs import client_config, server_config
-from twistedkv.app.pki.authority import ensure_certificates
 from twistedkv.protocols.tls.contexts import CertificateError, TLSConfig, client_context, server_context
 from twistedkv.protocols.tls.layer import ClientContext, HandshakeLimiter, ServerContext, TLSTransport, Wrap
 

@@ -10,7 +10,7 @@ from threading import Thread
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from twistedkv.app.pki.authority import ensure_certificates
+from tests.support.pki import ensure_certificates
 from twistedkv.server.backup.bucket import Bucket
 from twistedkv.server.backup.place import BackupError
 

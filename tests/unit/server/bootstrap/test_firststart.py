@@ -16,10 +16,10 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.logs import logged_warnings
 from tests.support.peernet import Network
+from tests.support.pki import ensure_certificates
 from tests.support.station import SEGMENT_BYTES
 from tests.support.walcase import FaultyDisk
 from tests.unit.server.bootstrap.changes import THREE, Replay, log, remove, urls
-from twistedkv.app.pki.authority import ensure_certificates
 from twistedkv.config.load import load_config
 from twistedkv.config.options import Config
 from twistedkv.config.urls import parse_cluster

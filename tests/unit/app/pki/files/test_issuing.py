@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import datetime
-import socket
 import ssl
 import stat
 from pathlib import Path
@@ -21,16 +20,14 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.certificates import authority
-from twistedkv.app.pki.authority import (
-    CertificateFileError,
-    Certificates,
-    Pair,
+from tests.support.pki import real_now
+from twistedkv.app.pki.files.authority import has_authority, keeps_key_elsewhere
+from twistedkv.app.pki.files.directory import CertificateFileError, Certificates, Pair
+from twistedkv.app.pki.files.issuing import (
     ensure_certificates,
     given_certificates,
-    has_authority,
     issue_certificates,
     issue_user_certificate,
-    keeps_key_elsewhere,
     renew_certificates,
 )
 from twistedkv.protocols.tls.contexts import TLSConfig, client_context, server_context
@@ -48,7 +45,7 @@ class EnsureCertificatesTests(SynchronousTestCase):
         self.now = START
 
     def ensure(self, *hosts: str) -> Certificates:
-        return ensure_certificates(self.home, hosts, lambda: self.now)
+        return ensure_certificates(self.home, hosts, now=self.now)
 
     def content(self) -> dict[str, bytes]:
         return {path.name: path.read_bytes() for path in self.home.iterdir()}
@@ -97,12 +94,12 @@ class EnsureCertificatesTests(SynchronousTestCase):
             context.load_verify_locations(made.ca.certificate)
 
     def test_server_answers_to_its_names(self) -> None:
-        """The server's certificate is valid for this machine and the given hosts."""
+        """The server's certificate is valid for loopback and the given hosts."""
         made = self.ensure("kv.example.org", "192.0.2.9")
         names = load(made.server).extensions.get_extension_for_class(x509.SubjectAlternativeName).value
         dns = names.get_values_for_type(x509.DNSName)
         addresses = [str(address) for address in names.get_values_for_type(x509.IPAddress)]
-        self.assertTrue({"localhost", socket.gethostname(), "kv.example.org"} <= set(dns))
+        self.assertTrue({"localhost", "kv.example.org"} <= set(dns))
         self.assertTrue({"127.0.0.1", "::1", "192.0.2.9"} <= set(addresses))
 
     def test_second_start_changes_nothing(self) -> None:
@@ -172,7 +169,7 @@ class EnsureCertificatesTests(SynchronousTestCase):
 
     def test_pair_of_another_ca_is_made_again(self) -> None:
         """A certificate from another CA is replaced."""
-        other = ensure_certificates(self.mktemp(), (), lambda: self.now)
+        other = ensure_certificates(self.mktemp(), (), now=self.now)
         made = self.ensure()
         made.client.certificate.write_bytes(other.client.certificate.read_bytes())
         made.client.key.write_bytes(other.client.key.read_bytes())
@@ -212,10 +209,10 @@ class OneAuthorityTests(SynchronousTestCase):
         self.now = START
 
     def issue(self, name: str, *hosts: str) -> Certificates:
-        return issue_certificates(self.root / name, self.root / "ca", hosts, lambda: self.now)
+        return issue_certificates(self.root / name, self.root / "ca", hosts, now=self.now)
 
     def given(self, name: str, *hosts: str) -> Certificates:
-        return given_certificates(self.root / name, hosts, lambda: self.now)
+        return given_certificates(self.root / name, hosts, now=self.now)
 
     def later(self, days: float) -> None:
         self.now = START + datetime.timedelta(days=days)
@@ -245,26 +242,30 @@ class OneAuthorityTests(SynchronousTestCase):
 
     def test_two_authorities(self) -> None:
         """A directory that has its own CA is refused."""
-        ensure_certificates(self.root / "a", (), lambda: self.now)
+        ensure_certificates(self.root / "a", (), now=self.now)
         self.assertIn("has a CA of its own", str(self.assertRaises(CertificateFileError, self.issue, "a")))
         self.issue("b")
         with self.assertRaises(CertificateFileError):
-            issue_certificates(self.root / "b", self.root / "other", (), lambda: self.now)
+            issue_certificates(self.root / "b", self.root / "other", (), now=self.now)
         with self.assertRaises(CertificateFileError):
-            issue_certificates(self.root / "ca", self.root / "ca", (), lambda: self.now)
+            issue_certificates(self.root / "ca", self.root / "ca", (), now=self.now)
 
     def test_authority_is_replaced(self) -> None:
         """While ``ca.crt`` has the old and the new CA, certificates from either are good, in any order."""
         self.issue("a", "10.0.0.1")
-        new = ensure_certificates(self.root / "new", (), lambda: self.now).ca.certificate
-        text = str(self.assertRaises(CertificateFileError, renew_certificates, self.root / "a", self.root / "new"))
+        new = ensure_certificates(self.root / "new", (), now=self.now).ca.certificate
+        text = str(
+            self.assertRaises(
+                CertificateFileError, renew_certificates, self.root / "a", self.root / "new", (), now=self.now
+            )
+        )
         self.assertIn(f"first append {new} to {self.root / 'a' / 'ca.crt'}", text)
         trusted = self.root / "a" / "ca.crt"
         both = trusted.read_bytes() + new.read_bytes()
         trusted.write_bytes(both)
         self.given("a", "10.0.0.1")
-        made = renew_certificates(self.root / "a", self.root / "new", lambda: self.now)
-        user = issue_user_certificate(self.root / "a", "ann", self.root / "new", lambda: self.now)
+        made = renew_certificates(self.root / "a", self.root / "new", (), now=self.now)
+        user = issue_user_certificate(self.root / "a", "ann", self.root / "new", now=self.now)
         for pair in (made.server, made.peer, made.client, user):
             load(pair).verify_directly_issued_by(x509.load_pem_x509_certificate(new.read_bytes()))
         self.given("a", "10.0.0.1")
@@ -295,7 +296,7 @@ class OneAuthorityTests(SynchronousTestCase):
         self.assertIn(
             "its common name is not twistedkv-peer", str(self.assertRaises(CertificateFileError, self.given, "a"))
         )
-        other = ensure_certificates(self.root / "other", (), lambda: self.now)
+        other = ensure_certificates(self.root / "other", (), now=self.now)
         for file in (other.peer.certificate, other.peer.key):
             (self.root / "a" / file.name).write_bytes(file.read_bytes())
         self.assertIn("not signed by the CA", str(self.assertRaises(CertificateFileError, self.given, "a")))
@@ -310,7 +311,7 @@ class OtherAuthorityTests(SynchronousTestCase):
         self.root = Path(self.mktemp())
 
     def issue(self) -> Certificates:
-        return issue_certificates(self.root / "a", self.root / "ca", ("10.0.0.1",))
+        return issue_certificates(self.root / "a", self.root / "ca", ("10.0.0.1",), now=real_now())
 
     def assertRefused(self, reason: str) -> None:
         self.assertIn(reason, str(self.assertRaises(CertificateFileError, self.issue)))
@@ -346,13 +347,13 @@ class OtherAuthorityTests(SynchronousTestCase):
         made.certificate.rename(self.root / "ca" / "ca.pem")
         made.key.rename(self.root / "ca" / "ca-key.pem")
         before = load(self.issue().server)
-        after = load(renew_certificates(self.root / "a", self.root / "ca").server)
+        after = load(renew_certificates(self.root / "a", self.root / "ca", (), now=real_now()).server)
         self.assertNotEqual(before, after)
         self.assertEqual({path.name for path in (self.root / "ca").iterdir()}, {"ca.pem", "ca-key.pem"})
 
     def test_no_authority(self) -> None:
         """A certificate that may not sign others is refused. No new CA is created among other certificates."""
-        made = ensure_certificates(self.root / "other")
+        made = ensure_certificates(self.root / "other", (), now=START)
         (self.root / "ca").mkdir()
         for source, name in ((made.server.certificate, "ca.crt"), (made.server.key, "ca.key")):
             (self.root / "ca" / name).write_bytes(source.read_bytes())
@@ -362,9 +363,9 @@ class OtherAuthorityTests(SynchronousTestCase):
 
     def test_names_by_wildcard(self) -> None:
         """A certificate for *.example.com is good for a member at a.example.com."""
-        issue_certificates(self.root / "a", self.root / "ca", ("*.example.com",))
-        given_certificates(self.root / "a", ("a.example.com",))
-        self.assertRaises(CertificateFileError, given_certificates, self.root / "a", ("a.example.org",))
+        issue_certificates(self.root / "a", self.root / "ca", ("*.example.com",), now=START)
+        given_certificates(self.root / "a", ("a.example.com",), now=START)
+        self.assertRaises(CertificateFileError, given_certificates, self.root / "a", ("a.example.org",), now=START)
 
 
 def trust_each_other(made: Certificates) -> bool:

@@ -7,10 +7,12 @@ from collections.abc import Iterable
 from cryptography import x509
 from twisted.internet.defer import Deferred
 
-from tests.support.keepers import BEGIN, NEW_URL, KeeperCase, id_of, own_options, peer_with, redemption
+from tests.support.keepers import BEGIN, NEW_URL, KeeperCase, own_options, peer_with, redemption
 from tests.support.wires import removed
-from twistedkv.app.pki.authority import ensure_certificates, issue_user_certificate, read_certificate
-from twistedkv.app.pki.signing import CLIENT_AUTH, hosts_of, subject_names
+from twistedkv.app.pki.cluster.records import RegisterWriter, id_of
+from twistedkv.app.pki.files.directory import read_certificate
+from twistedkv.app.pki.files.issuing import ensure_certificates, issue_user_certificate
+from twistedkv.app.pki.files.signing import CLIENT_AUTH, hosts_of, subject_names
 from twistedkv.errors import Code
 from twistedkv.pb import certificates_pb2 as pb
 from twistedkv.protocols.rpc import Peer
@@ -74,7 +76,7 @@ class InvitationTests(KeeperCase):
         for request in (three, redemption([]), redemption([key]), forged, garbage):
             self.refused("Redeem", request, invitation, code=INVALID)
         self.refused("Redeem", three, ann, code=DENIED)
-        for each in (invitation, *self.keepers[1].files.certificates()[:2]):
+        for each in (invitation, *self.files[1].certificates()[:2]):
             self.refused("Renew", pb.RenewRequest(is_forced=True), each, code=DENIED)
         self.assertEqual(common_name(self.redeem(invitation, [new_key()])[0]), "shop")
 
@@ -89,7 +91,7 @@ class InvitationTests(KeeperCase):
     def test_expired_revoked_or_unknown(self) -> None:
         """An invitation is refused after an hour, after a revocation, and if the register does not have it."""
         late, revoked, request = self.invite("late"), self.invite("gone"), redemption([new_key()])
-        unknown = self.keepers[1].issuer(for_client=True).invite(new_key().public_key(), BEGIN, self.now - BEGIN)
+        unknown = self.first_issuer.invite(new_key().public_key(), BEGIN, self.now - BEGIN)
         self.answer("Revoke", pb.RevokeRequest(name="gone"))
         for each in (revoked, unknown):
             self.assertIn("revoked", self.refused("Redeem", request, each, at=2))
@@ -105,15 +107,15 @@ class InvitationTests(KeeperCase):
 
     def test_revoked_while_redeemed(self) -> None:
         """If a user is revoked just before its certificate is recorded, it does not get that certificate."""
-        invitation, keeper = self.invite("shop"), self.keepers[1]
-        propose = keeper.propose
+        invitation = self.invite("shop")
+        propose = RegisterWriter.propose
 
-        def revoke_first(records: Iterable[pb.Record]) -> Deferred[bytes]:
+        def revoke_first(writer: RegisterWriter, records: Iterable[pb.Record]) -> Deferred[bytes]:
             if (known := self.register.issued(id_of(invitation))) and known.redeemed_by:
-                propose([revocation(known)])
-            return propose(records)
+                propose(writer, [revocation(known)])
+            return propose(writer, records)
 
-        self.patch(keeper, "propose", revoke_first)
+        self.patch(RegisterWriter, "propose", revoke_first)
         self.refused("Redeem", redemption([new_key()]), invitation, code=Code.ABORTED)
 
     def test_revoked_when_half_redeemed(self) -> None:
@@ -141,19 +143,19 @@ class SingleMemberTests(KeeperCase):
         self.jump(days=101)
         self.assertEqual(self.register.issued(id_of(first)).expires, second.not_valid_after_utc.timestamp())
         self.assertIn("expired", self.refused("Renew", pb.RenewRequest(), first))
-        foreign = read_certificate(ensure_certificates(self.mktemp(), now=lambda: self.now).client)
+        foreign = read_certificate(ensure_certificates(self.mktemp(), (), now=self.now).client)
         self.assertIn("own CA", self.refused("Renew", pb.RenewRequest(), foreign))
 
     def test_revocation(self) -> None:
         """A name, an ID or a certificate revokes just its keys, which are not renewed and are never forgotten."""
         shops, (ann, bob) = [self.user("shop"), self.user("shop")], map(self.user, ("ann", "bob"))
-        unseen = read_certificate(issue_user_certificate(self.directory / "ca", "cat", now=lambda: BEGIN))
+        unseen = read_certificate(issue_user_certificate(self.directory / "ca", "cat", None, now=BEGIN))
         self.answer("Revoke", pb.RevokeRequest(name="shop"))
         self.answer("Revoke", pb.RevokeRequest(name=id_of(ann)[:8].upper()))
         self.answer("Revoke", pb.RevokeRequest(certificate=unseen.public_bytes(DER)))
         for name in ("", "nobody", id_of(bob)[:7], "m1"):
             self.refused("Revoke", pb.RevokeRequest(name=name))
-        for each in (self.keepers[1].files.certificates()[1], *self.keepers[1].authorities()):
+        for each in (self.files[1].certificates()[1], *self.files[1].authorities()):
             self.refused("Revoke", pb.RevokeRequest(certificate=each.public_bytes(DER)))
         self.refused("Revoke", pb.RevokeRequest(certificate=b"x"), code=INVALID)
         self.renewed(bob)

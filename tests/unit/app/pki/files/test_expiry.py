@@ -11,8 +11,8 @@ from twisted.internet.task import Clock
 from twisted.logger import globalLogPublisher
 from twisted.trial.unittest import SynchronousTestCase
 
-from twistedkv.app.pki.authority import ensure_certificates
-from twistedkv.app.pki.expiry import DAY_S, CertificateDates
+from twistedkv.app.pki.files.expiry import DAY_S, CertificateDates
+from twistedkv.app.pki.files.issuing import ensure_certificates
 from twistedkv.protocols.tls.contexts import TLSConfig
 from twistedkv.protocols.tls.layer import ServerContext
 
@@ -24,7 +24,7 @@ class CertificateDatesTests(SynchronousTestCase):
 
     def setUp(self) -> None:
         self.clock = Clock()
-        self.made = ensure_certificates(self.mktemp(), now=lambda: START)
+        self.made = ensure_certificates(self.mktemp(), (), now=START)
         self.file = str(self.made.server.certificate)
         self.lines: list[str] = []
         globalLogPublisher.addObserver(self.observe)
@@ -32,7 +32,7 @@ class CertificateDatesTests(SynchronousTestCase):
 
     def observe(self, event: object) -> None:
         """Note the warnings of the module under test."""
-        if event["log_namespace"] == "twistedkv.app.pki.expiry":  # type: ignore[index]
+        if event["log_namespace"] == "twistedkv.app.pki.files.expiry":  # type: ignore[index]
             self.lines.append(event["log_format"].format(**event))  # type: ignore[index]
 
     def watch(self, *files: str, contexts: tuple[ServerContext, ...] = ()) -> CertificateDates:
@@ -78,7 +78,7 @@ class CertificateDatesTests(SynchronousTestCase):
 
         old = ends()
         start = START + datetime.timedelta(days=100)
-        new = ensure_certificates(self.mktemp(), now=lambda: start)
+        new = ensure_certificates(self.mktemp(), (), now=start)
         server.certificate.write_bytes(new.server.certificate.read_bytes())
         self.clock.advance(1)
         self.assertEqual(ends(), old)

@@ -10,13 +10,12 @@ from typing import Final
 from cryptography import x509
 from prometheus_client.metrics_core import GaugeMetricFamily, Metric
 from prometheus_client.registry import Collector
-from twisted.application.service import Service
 from twisted.internet.interfaces import IReactorTime
-from twisted.internet.task import LoopingCall
 from twisted.logger import Logger
 
 from twistedkv.protocols.tls.contexts import CertificateError
 from twistedkv.protocols.tls.layer import ClientContext, ServerContext
+from twistedkv.waiting.periodic import PeriodicTask
 
 DAY_S: Final = 86_400.0
 WARNED_DAYS: Final = 30
@@ -24,7 +23,7 @@ WARNED_DAYS: Final = 30
 _log = Logger()
 
 
-class CertificateDates(Service, Collector):
+class CertificateDates(PeriodicTask, Collector):
     """Reports when certificates expire: in a metric, and once a day in the log if it is soon.
 
     Args:
@@ -40,21 +39,15 @@ class CertificateDates(Service, Collector):
         wall_s: Callable[[], float],
         contexts: Iterable[ServerContext | ClientContext] = (),
     ) -> None:
+        super().__init__(clock, DAY_S)
         self._files = sorted(set(files) - {""})
         self._wall_s = wall_s
         self._contexts = tuple(contexts)
-        self._daily = LoopingCall(self._check)
-        self._daily.clock = clock
 
     def startService(self) -> None:
         """Check the certificates now, and then once a day."""
         super().startService()
-        self._daily.start(DAY_S)
-
-    def stopService(self) -> None:
-        """Stop checking."""
-        super().stopService()
-        self._daily.stop()
+        self.check_now()
 
     def collect(self) -> Iterator[Metric]:
         """Return the metric."""
@@ -69,7 +62,8 @@ class CertificateDates(Service, Collector):
                 family.add_metric([file], _end_s(file, in_use))
         yield family
 
-    def _check(self) -> None:
+    def check(self) -> None:
+        """Log the certificates that have expired, or will expire soon."""
         in_use = self._in_use()
         for file in self._files:
             try:

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from datetime import datetime, timedelta
+from datetime import UTC, datetime, timedelta
 from ipaddress import ip_address
 from typing import Final
+from zlib import crc32
 
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature
@@ -15,7 +16,6 @@ from cryptography.hazmat.primitives.asymmetric import ed448, ed25519
 from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKeyTypes
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from twistedkv.protocols.tls.certificates import key_id
 from twistedkv.protocols.tls.issued import INVITATION_NAME, PEER_NAME, SERVER_NAME, Key, new_key
 
 CA_DAYS: Final = 3650
@@ -25,7 +25,7 @@ BACKDATE: Final = timedelta(days=7)  # for machines whose clock is slow
 SERVER_AUTH: Final = ExtendedKeyUsageOID.SERVER_AUTH
 CLIENT_AUTH: Final = ExtendedKeyUsageOID.CLIENT_AUTH
 
-_USAGES: Final = {SERVER_NAME: [SERVER_AUTH], PEER_NAME: [SERVER_AUTH, CLIENT_AUTH]}  # all others are for clients
+_RENEWED_AFTER: Final = 2 / 3  # share of a certificate's life after which it is due, at the earliest
 _SPREAD: Final = 0.05  # share of a certificate's life over which the renewals of a cluster are spread
 
 
@@ -40,8 +40,10 @@ class Issuer:
     def create(cls, name: str, now: datetime) -> Issuer:
         """A new CA."""
         key = new_key()
-        builder = _builder(subject_of(name), key.public_key(), now, timedelta(days=CA_DAYS))
-        return cls(_signed(_constrained(builder, key.public_key(), is_ca=True), subject_of(name), key), key)
+        subject = subject_of(name)
+        builder = _builder(subject, key.public_key(), now, timedelta(days=CA_DAYS))
+        builder = _constrained(builder, key.public_key(), is_ca=True)
+        return cls(_signed(builder, subject, key), key)
 
     def issue(
         self,
@@ -52,9 +54,9 @@ class Issuer:
         hosts: Sequence[x509.GeneralName] = (),
     ) -> x509.Certificate:
         """A certificate for a server, a peer or a client, according to the common name in ``subject``."""
-        usages = next((each for name, each in _USAGES.items() if subject == subject_of(name)), [CLIENT_AUTH])
-        builder = _constrained(_builder(subject, public_key, now, timedelta(days=days)), public_key, is_ca=False)
-        builder = builder.add_extension(x509.ExtendedKeyUsage(usages), critical=False)
+        builder = _builder(subject, public_key, now, timedelta(days=days))
+        builder = _constrained(builder, public_key, is_ca=False)
+        builder = builder.add_extension(x509.ExtendedKeyUsage(_usages(subject)), critical=False)
         builder = builder.add_extension(self._key_identifier(), critical=False)
         if hosts:
             builder = builder.add_extension(x509.SubjectAlternativeName(hosts), critical=False)
@@ -75,13 +77,18 @@ class Issuer:
         return x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(identifier)
 
 
+def date_of(wall_s: float) -> datetime:
+    """A time in seconds since 1970 as a date that can be compared with those in certificates."""
+    return datetime.fromtimestamp(wall_s, UTC)
+
+
 def subject_of(common_name: str, *more: x509.NameAttribute[str]) -> x509.Name:
     """A subject with this common name."""
     return x509.Name([*more, x509.NameAttribute(NameOID.COMMON_NAME, common_name)])
 
 
 def subject_names(hosts: Sequence[str]) -> list[x509.GeneralName]:
-    """Host names and IP addresses as they stand in a certificate."""
+    """Host names and IP addresses in the form that a certificate has them."""
     names: list[x509.GeneralName] = []
     for host in dict.fromkeys(hosts):
         try:
@@ -99,6 +106,11 @@ def hosts_of(certificate: x509.Certificate) -> list[x509.GeneralName]:
         return []
 
 
+def host_names(certificate: x509.Certificate) -> list[str]:
+    """The host names and IP addresses among the subject alternative names, as text."""
+    return [str(each.value) for each in hosts_of(certificate) if isinstance(each, x509.DNSName | x509.IPAddress)]
+
+
 def is_signed_by(certificate: x509.Certificate, authority: x509.Certificate) -> bool:
     """Whether ``authority`` has issued ``certificate``. Dates are not checked."""
     try:
@@ -109,11 +121,28 @@ def is_signed_by(certificate: x509.Certificate, authority: x509.Certificate) -> 
 
 
 def is_due(certificate: x509.Certificate, now: datetime) -> bool:
-    """Whether two thirds of its life are over, and a little more that depends on its key."""
+    """Whether two thirds of its life are over, and a little more, so that not all are renewed at the same time."""
     end = certificate.not_valid_after_utc
-    life = end - certificate.not_valid_before_utc - BACKDATE
-    delay = int(key_id(certificate.public_key())[:4], 16) / 0x10000 * _SPREAD
-    return now >= end - max(life, timedelta()) * (1 / 3 - delay)
+    life = max(end - certificate.not_valid_before_utc - BACKDATE, timedelta())
+    share_left = 1 - _RENEWED_AFTER - _SPREAD * _position_in_spread(certificate)
+    return now >= end - life * share_left
+
+
+def _position_in_spread(certificate: x509.Certificate) -> float:
+    """A number from 0 to 1 that differs between certificates.
+
+    It depends on names and dates, and not on the key, so that a simulation renews in the same order in each run.
+    """
+    facts = [certificate.subject.rfc4514_string(), *host_names(certificate), str(certificate.not_valid_after_utc)]
+    return crc32(" ".join(facts).encode()) / 2**32
+
+
+def _usages(subject: x509.Name) -> list[x509.ObjectIdentifier]:
+    if subject == subject_of(SERVER_NAME):
+        return [SERVER_AUTH]
+    if subject == subject_of(PEER_NAME):
+        return [SERVER_AUTH, CLIENT_AUTH]
+    return [CLIENT_AUTH]
 
 
 def _builder(
@@ -151,5 +180,5 @@ def _constrained(
 
 
 def _signed(builder: x509.CertificateBuilder, issuer: x509.Name, key: Key) -> x509.Certificate:
-    has_digest = isinstance(key, ed25519.Ed25519PrivateKey | ed448.Ed448PrivateKey)
-    return builder.issuer_name(issuer).sign(key, None if has_digest else hashes.SHA256())
+    has_builtin_hash = isinstance(key, ed25519.Ed25519PrivateKey | ed448.Ed448PrivateKey)
+    return builder.issuer_name(issuer).sign(key, None if has_builtin_hash else hashes.SHA256())

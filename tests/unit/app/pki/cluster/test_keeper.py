@@ -2,23 +2,27 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
 from datetime import timedelta
 
 from cryptography import x509
+from twisted.internet.defer import CancelledError, Deferred, fail, succeed
+from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.keepers import BEGIN, KeeperCase, id_of
+from tests.support.keepers import BEGIN, KeeperCase
+from tests.support.logs import logged_warnings
 from tests.support.wires import removed
-from twistedkv.app.pki import rotation
-from twistedkv.app.pki.authority import ensure_certificates
-from twistedkv.app.pki.rotation import authorities_of
-from twistedkv.app.pki.signing import Issuer, is_signed_by
+from twistedkv.app.pki.cluster import records, rotation
+from twistedkv.app.pki.cluster.keeper import INTERVAL_S, State
+from twistedkv.app.pki.cluster.records import authorities_of, id_of
+from twistedkv.app.pki.files.issuing import ensure_certificates
+from twistedkv.app.pki.files.signing import Issuer, is_signed_by
 from twistedkv.errors import Code
 from twistedkv.pb import certificates_pb2 as pb
 from twistedkv.protocols.tls.issued import CA_NAME, DER, key_pem, new_key
 from twistedkv.server.peersite import PeerSite
 from twistedkv.state.cluster.levels import CERTIFICATE_REGISTER
-from twistedkv.storage.backend import Bucket
+from twistedkv.state.cluster.register import revocation
+from twistedkv.storage.backend import BackendError, Bucket
 
 ADOPT, ROTATE, FINISH = pb.AdoptRequest(), pb.RotateRequest(), pb.RotateRequest(finishes=True)
 
@@ -32,11 +36,11 @@ class BeginningTests(KeeperCase):
         """Members and clients renew, each at its own time, without raising the level or offering the CA's key."""
         self.found()
         self.run_for(1.0)
-        first = [each for keeper in self.keepers.values() for each in keeper.files.certificates()]
+        first = [each for files in self.files.values() for each in files.certificates()]
         self.jump(days=243)
         renewed = []
         for _ in range(4):
-            now = [each for keeper in self.keepers.values() for each in keeper.files.certificates()]
+            now = [each for files in self.files.values() for each in files.certificates()]
             renewed.append(len(set(now) - set(first)))
             self.jump(days=6.3)
         self.assertEqual((renewed[0], renewed[-1], list(map(id_of, now))), (0, 9, list(map(id_of, first))))
@@ -56,7 +60,7 @@ class BeginningTests(KeeperCase):
         self.assertIn("m3 does not answer", self.refused("Rotate", ROTATE))
         for file in self.home(3).iterdir():
             file.unlink()
-        ensure_certificates(self.home(3), now=lambda: BEGIN)
+        ensure_certificates(self.home(3), (), now=BEGIN)
         self.start(station)
         self.assertIn("another CA", self.refused("Adopt", ADOPT))
         self.stop(station)
@@ -78,13 +82,19 @@ class BeginningTests(KeeperCase):
         self.assertEqual(
             self.answer("Adopt", pb.AdoptRequest(private_key=self.ca.key.read_bytes()), at=2).outsiders, []
         )
-        for keeper in self.keepers.values():
-            self.assertGreater(min(each.not_valid_before_utc for each in keeper.files.certificates()), BEGIN)
+        for files in self.files.values():
+            self.assertGreater(min(each.not_valid_before_utc for each in files.certificates()), BEGIN)
 
     def test_key_kept_away(self) -> None:
         """A CA that is due is not replaced by itself if a member was deliberately left without its key."""
         self.found(with_key=(1, 2))
         self.jump(days=8 * 365)
+        self.assert_not_begun()
+
+    def test_expired_authority(self) -> None:
+        """A clock that is beyond the end of the CA does not begin the register."""
+        self.found()
+        self.jump(days=11 * 365)
         self.assert_not_begun()
 
     def test_removal_and_revocation_while_down(self) -> None:
@@ -99,7 +109,7 @@ class BeginningTests(KeeperCase):
         self.stop(self.stations[3])
         self.stations[1].member.requests.proposer.change_members(removed(3))
         self.run_for(1.0)
-        for each in self.keepers[3].files.certificates():
+        for each in self.files[3].certificates():
             self.assertIn(id_of(each), (self.home(2) / "revoked").read_text())
 
     def test_copied_keys(self) -> None:
@@ -117,11 +127,111 @@ class BeginningTests(KeeperCase):
         self.assertEqual((self.register.progress(1).member, self.register.revoked), (0, set()))
 
 
+class StepTests(KeeperCase):
+    """A member whose step waits for the database of its standby, or fails there."""
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.found(1)
+        self.shop = self.user("shop")
+        self.keeper = self.keepers[1]
+
+    def hang(self) -> None:
+        """Let the next step wait forever."""
+        self.share = Deferred
+        self.answer("Rotate", ROTATE)
+        self.until(lambda: self.keeper.state is State.SHARING)
+
+    def test_rests(self) -> None:
+        """While nothing changes, a keeper makes no step. A new client causes one."""
+        self.run_for(2 * INTERVAL_S)
+        authority = self.home(1) / "ca.crt"
+        moved = authority.rename(self.home(1) / "moved")  # any step would fail
+        self.run_for(10.0)
+        self.assertIs(self.keeper.state, State.CURRENT)
+        self.seen[1].saw(self.shop.public_bytes(DER))
+        self.run_for(INTERVAL_S)
+        self.assertIs(self.keeper.state, State.OUTDATED)
+        moved.rename(authority)
+        self.run_for(INTERVAL_S)
+        self.assertIs(self.keeper.state, State.CURRENT)
+
+    def test_revocation_while_a_step_hangs(self) -> None:
+        """A revocation takes effect within one interval, whatever the step waits for."""
+        self.hang()
+        self.writer(1).propose([revocation(self.register.issued(id_of(self.shop)))])
+        self.run_for(INTERVAL_S)
+        self.assertIs(self.keeper.state, State.SHARING)
+        self.assertIn("revoked", self.contexts[1].current().rules.violation([self.shop]))
+
+    def test_stop_while_a_step_hangs(self) -> None:
+        """Stopping cancels the step without a warning, and the next start repeats it."""
+        self.hang()
+        warnings = logged_warnings(self)
+        self.keeper.stopService()
+        self.assertEqual((self.keeper.state, warnings), (State.OUTDATED, []))
+        self.share = lambda: succeed(None)
+        self.keeper.startService()
+        self.until_stage(pb.CLIENTS)
+
+    def test_cancelled_start(self) -> None:
+        """The start of a member can be cancelled while its first step hangs."""
+        self.hang()
+        self.keeper.stopService()
+        starting = self.keeper.startService()
+        self.assertNoResult(starting)
+        starting.cancel()
+        self.failureResultOf(starting, CancelledError)
+
+    def test_failing_step(self) -> None:
+        """A step that fails is repeated, and logged once. The replacement of the CA waits for it."""
+        warnings = logged_warnings(self)
+        self.share = lambda: fail(BackendError("the database is away"))
+        self.answer("Rotate", ROTATE)
+        self.run_for(10.0)
+        self.assertEqual((self.keeper.state, self.register.authority.stage), (State.OUTDATED, pb.TRUSTING))
+        self.assertEqual(len(warnings), 1)
+        self.share = lambda: succeed(None)
+        self.until_stage(pb.CLIENTS)
+
+
+class RepeatabilityTests(SynchronousTestCase):
+    def history(self) -> list[object]:
+        """What a cluster records, and when, with everything left out that is derived from a key."""
+        case = KeeperCase()
+        case.mktemp = self.mktemp  # type: ignore[method-assign]
+        case.setUp()
+        case.found()
+        for name in "dbca":
+            case.user(name)
+        seen: list[object] = []
+
+        def note() -> None:
+            register = case.register
+            issued = [(each.name, each.use, each.issuer, each.expires) for each in register.all_issued()]
+            seen.append((case.stations[1].member.state.applier.applied_index, register.changes, issued))
+
+        case.jump(days=243)
+        for _ in range(5):  # the members' certificates become due one after the other
+            case.jump(days=4)
+            note()
+        case.answer("Rotate", ROTATE)
+        case.answer("Rotate", pb.RotateRequest(is_forced=True))
+        case.until_stage(pb.STEADY)
+        note()
+        case.tearDown()
+        return seen
+
+    def test_other_keys_same_history(self) -> None:
+        """Renewals and a new CA take the same course with other keys, so that a simulation can repeat a run."""
+        self.assertEqual(self.history(), self.history())
+
+
 class RotationTests(KeeperCase):
     def setUp(self) -> None:
         super().setUp()
         self.found()
-        self.old = self.keepers[1].authorities()[0]
+        self.old = self.files[1].authorities()[0]
 
     def waiting(self) -> list[str]:
         """Who the replacement waits for, after it has had time to go on."""
@@ -134,7 +244,7 @@ class RotationTests(KeeperCase):
         (new,) = authorities_of(self.register.authority)
         self.assertNotEqual(new, self.old)
         for each in self.wires.ends:
-            files = self.keepers[each].files
+            files = self.files[each]
             self.assertEqual(files.authorities(), [new])
             self.assertEqual([key.public_key() for key in files.keys()], [new.public_key()])  # noqa: SIM118
             self.assertTrue(all(is_signed_by(own, new) for own in files.certificates()))
@@ -144,7 +254,7 @@ class RotationTests(KeeperCase):
         """Give the register the CAs of a backup."""
         self.answer("Adopt", ADOPT)
         authority = pb.Authority(certificates=[each.public_bytes(DER) for each in authorities], stage=stage)
-        self.keepers[1].propose([pb.Record(authority=authority)])
+        self.writer(1).propose([pb.Record(authority=authority)])
         self.run_for(3.0)
 
     def test_stages(self) -> None:
@@ -166,7 +276,7 @@ class RotationTests(KeeperCase):
         self.stop(self.stations[3])
         self.answer("Rotate", FINISH)
         self.assertEqual((self.waiting(), self.register.authority.stage), (["member m3 (not running)"], pb.SERVERS))
-        self.assertEqual((self.issuers(2), self.keepers[2].files.authorities()), ([new.subject] * 3, [old, new]))
+        self.assertEqual((self.issuers(2), self.files[2].authorities()), ([new.subject] * 3, [old, new]))
         self.start(self.stations[3])
         self.assertEqual((self.assert_replaced(), self.register.revoked), (new, set()))
 
@@ -182,7 +292,7 @@ class RotationTests(KeeperCase):
 
     def test_forced(self) -> None:
         """A forced replacement leaves a member behind, and revokes the old clients in entries of limited size."""
-        self.patch(rotation, "MAX_RECORDS", 2)
+        self.patch(records, "MAX_RECORDS", 2)
         *late, early = map(self.user, "abcd")
         self.stop(self.stations[3])
         self.answer("Rotate", ROTATE)
@@ -206,8 +316,7 @@ class RotationTests(KeeperCase):
     def test_wrong_clock(self) -> None:
         """A leader whose clock is years ahead cannot give the others a CA that is not valid yet."""
         self.answer("Adopt", ADOPT)
-        leader, ahead_s = self.stations[1].member, 3630 * 86_400
-        leader.host = replace(leader.host, wall_s=lambda: self.now.timestamp() + ahead_s)
+        self.ahead[1] = timedelta(days=3630)
         self.run_for(15.0)
         self.assertEqual((self.register.authority.stage, self.issuers(2)), (pb.TRUSTING, [self.old.subject] * 3))
 
@@ -226,8 +335,9 @@ class RotationTests(KeeperCase):
         self.answer("Adopt", ADOPT)
         self.sites[1] = PeerSite()
         self.begin("Rotate", ROTATE)
-        self.until(lambda: self.keepers[2].register.authority.stage)
-        lost = self.keepers[2].authorities()[-1]
+        register = self.stations[2].member.state.applier.register
+        self.until(lambda: register.authority.stage)
+        lost = authorities_of(register.authority)[-1]
         self.crash(self.stations[1])
         self.until_stage(pb.CLIENTS)
         self.start(self.stations[1])
@@ -237,7 +347,7 @@ class RotationTests(KeeperCase):
     def test_restored_with_another_ca(self) -> None:
         """Members keep their CA if a restored register has another one, which the next command replaces."""
         self.restore(pb.STEADY, Issuer.create(CA_NAME, BEGIN).certificate)
-        self.assertEqual(self.keepers[2].files.authorities(), [self.old])
+        self.assertEqual(self.files[2].authorities(), [self.old])
         self.assertTrue(is_signed_by(self.user("shop"), self.old))
         self.assertEqual(authorities_of(self.register.authority), [self.old])
 
@@ -254,14 +364,14 @@ class RotationTests(KeeperCase):
 
     def test_twelve_years(self) -> None:
         """Without any command, no certificate expires, and a client always has the CA of all servers."""
-        client, trusted = self.keepers[1].files.certificates()[-1], [self.old]
-        client = self.keepers[1].issuer(for_client=True).issue(client.subject, new_key().public_key(), self.now)
+        client, trusted = self.files[1].certificates()[-1], [self.old]
+        client = self.first_issuer.issue(client.subject, new_key().public_key(), self.now)
         for _ in range(12 * 365 // 100):
             self.skipped += timedelta(days=100)
             self.run_for(0.6)
             self.until(lambda: self.register.authority.stage in (pb.STEADY, pb.CLIENTS))
-            for keeper in self.keepers.values():
-                server, *_ = own = keeper.files.certificates()
+            for files in self.files.values():
+                server, *_ = own = files.certificates()
                 self.assertGreater(min(each.not_valid_after_utc for each in (*own, *trusted)), self.now)
                 self.assertTrue(any(is_signed_by(server, each) for each in trusted))
             client = self.renewed(client)
@@ -281,6 +391,6 @@ class RotationTests(KeeperCase):
         entries = [each.data for each in log.slice(1, log.last_index)]
         for place in map(b"".join, (stored, entries, self.responses)):
             self.assertIn(self.old.public_bytes(DER), place)
-            for key in self.keepers[2].files.keys():  # noqa: SIM118
+            for key in self.files[2].keys():  # noqa: SIM118
                 self.assertNotIn(key.private_numbers().private_value.to_bytes(32), place)
                 self.assertNotIn(key_pem(key).split(b"\n")[1], place)

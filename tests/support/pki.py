@@ -1,0 +1,45 @@
+"""The functions that create certificates, with the real time and the real machine, for tests that use real TLS."""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import Sequence
+from datetime import UTC, datetime
+from pathlib import Path
+
+from twisted.internet.testing import MemoryReactorClock
+
+from twistedkv.app.pki.files import automatic, issuing
+from twistedkv.app.pki.files.directory import Certificates, Pair
+from twistedkv.app.platform import Platform
+from twistedkv.config.options import Config
+
+
+def real_now() -> datetime:
+    """The time with which OpenSSL compares the dates of certificates."""
+    return datetime.now(UTC)
+
+
+def ensure_certificates(directory: str | Path, hosts: Sequence[str] = (), now: datetime | None = None) -> Certificates:
+    """What ``tkv certs create DIRECTORY`` does."""
+    return issuing.ensure_certificates(directory, (socket.gethostname(), *hosts), now=now or real_now())
+
+
+def issue_certificates(directory: str | Path, authority: str | Path, hosts: Sequence[str] = ()) -> Certificates:
+    """What ``tkv certs create DIRECTORY --ca AUTHORITY`` does."""
+    return issuing.issue_certificates(directory, authority, hosts, now=real_now())
+
+
+def issue_user_certificate(directory: str | Path, user: str) -> Pair:
+    """What ``tkv certs create DIRECTORY --user USER`` does."""
+    return issuing.issue_user_certificate(directory, user, None, now=real_now())
+
+
+def renew_certificates(directory: str | Path) -> Certificates:
+    """What ``tkv certs renew DIRECTORY`` does."""
+    return issuing.renew_certificates(directory, None, (), now=real_now())
+
+
+def with_own_certificates(config: Config) -> Config:
+    """What a member with these options does when it starts."""
+    return automatic.with_own_certificates(config, Platform(MemoryReactorClock()))

@@ -1,0 +1,155 @@
+"""Builds the parts of this package from a member. No other module here knows the whole member."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from dataclasses import dataclass
+from datetime import datetime
+from functools import partial
+from random import Random
+from typing import Any
+
+from twistedkv.api.services.builder import response_headers
+from twistedkv.app.pki.cluster.clients import SeenClients
+from twistedkv.app.pki.cluster.following import OwnCertificates, Reporter
+from twistedkv.app.pki.cluster.invitations import Invitations
+from twistedkv.app.pki.cluster.joining import become_voter
+from twistedkv.app.pki.cluster.keeper import Keeper
+from twistedkv.app.pki.cluster.leading import LeaderDuties
+from twistedkv.app.pki.cluster.others import OtherMembers
+from twistedkv.app.pki.cluster.ownfiles import OwnFiles
+from twistedkv.app.pki.cluster.records import RegisterWriter
+from twistedkv.app.pki.cluster.service import CertificateService
+from twistedkv.app.pki.cluster.trust import Trust
+from twistedkv.app.pki.files.options import why_not_managed
+from twistedkv.app.pki.files.signing import date_of
+from twistedkv.protocols.rpc import ServerMethod
+from twistedkv.protocols.tls.layer import ReloadingContext
+from twistedkv.server.member import Member
+from twistedkv.server.membership.reconfiguration import Reconfiguration
+
+
+@dataclass(frozen=True, slots=True)
+class ManagedCertificates:
+    """What the caller has to start, serve and call."""
+
+    keeper: Keeper  # to be started when the member has caught up with the log
+    others: OtherMembers  # answers on the peer port
+    methods: list[ServerMethod]  # for the client ports
+    become_voter: Callable[[], Awaitable[None]]  # for a member that has joined by invitation
+
+
+def build_certificates(
+    member: Member,
+    *,
+    reconfiguration: Reconfiguration,
+    random: Random,
+    contexts: Sequence[ReloadingContext[Any]],
+    seen: SeenClients,
+    connected_clients: Callable[[], Iterable[bytes]],
+    renew: Callable[[], None],
+    share: Callable[[], Awaitable[None]],
+) -> ManagedCertificates:
+    """Build what manages the certificates of ``member`` with its cluster. Nothing is started, and no file is read.
+
+    Args:
+        random: for the names of CAs.
+        contexts: all of the member's TLS contexts.
+        seen: the client ports tell it of each connection.
+        connected_clients: returns the certificates of the open connections, in DER.
+        renew: renews the member's certificates that are due.
+        share: copies the CA to the database of a standby, if there is one.
+    """
+    config = member.config
+    member_id = member.cluster.member_id
+    membership = member.cluster.membership
+    register = member.state.applier.register
+    until_readable = member.requests.reads.until_readable
+    wall_s = member.host.wall_s
+
+    def now() -> datetime:
+        return date_of(wall_s())
+
+    files = OwnFiles(config)
+    writer = RegisterWriter(applier=member.state.applier, proposer=member.requests.proposer)
+    trust = Trust(register=register, files=files, excluded_because=why_not_managed(config))
+    others = OtherMembers(
+        member_id=member_id,
+        membership=membership,
+        peers=member.cluster.peers,
+        register=register,
+        files=files,
+        trust=trust,
+    )
+    own = OwnCertificates(
+        register=register, files=files, others=others, contexts=contexts, renew=renew, share=share, now=now
+    )
+    reporter = Reporter(
+        member_id=member_id,
+        membership=membership,
+        register=register,
+        writer=writer,
+        files=files,
+        trust=trust,
+        others=others,
+        seen=seen,
+        connected_clients=connected_clients,
+        now=now,
+    )
+    duties = LeaderDuties(
+        membership=membership,
+        register=register,
+        writer=writer,
+        files=files,
+        trust=trust,
+        others=others,
+        random=random,
+        now=now,
+    )
+    keeper = Keeper(
+        clock=member.reactor,
+        wall_s=wall_s,
+        is_leader=lambda: member.is_leader,
+        until_readable=until_readable,
+        register=register,
+        files=files,
+        trust=trust,
+        others=others,
+        own=own,
+        reporter=reporter,
+        duties=duties,
+    )
+    invitations = Invitations(
+        client_urls=config.advertise_client_urls,
+        peer_urls=config.initial_advertise_peer_urls,
+        membership=membership,
+        reconfiguration=reconfiguration,
+        until_readable=until_readable,
+        register=register,
+        writer=writer,
+        trust=trust,
+        others=others,
+        keeper=keeper,
+        now=now,
+    )
+    service = CertificateService(
+        headers=response_headers(member),
+        membership=membership,
+        until_readable=until_readable,
+        register=register,
+        writer=writer,
+        trust=trust,
+        others=others,
+        reporter=reporter,
+        keeper=keeper,
+        invitations=invitations,
+        now=now,
+    )
+    promotion = partial(
+        become_voter,
+        clock=member.reactor,
+        is_waiting=lambda: member.is_learner and not member.stopped,
+        promote=partial(reconfiguration.promote, member_id, lambda: not member.stopped),
+        until_readable=until_readable,
+    )
+    return ManagedCertificates(keeper=keeper, others=others, methods=service.methods(), become_voter=promotion)

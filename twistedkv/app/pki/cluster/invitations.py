@@ -1,0 +1,259 @@
+"""Issues invitations, and exchanges them for the certificates of a user or a new member.
+
+An invitation is a certificate that is valid for an hour, and for a single call. Its record in the register has the name
+that its holder gets. The first redemption binds it to the holder's keys. The same keys can redeem it again, in case the
+response was lost.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from datetime import datetime, timedelta
+from typing import Final
+
+from cryptography import x509
+from cryptography.exceptions import UnsupportedAlgorithm
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
+from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKeyTypes
+
+from twistedkv.app.pki.cluster.keeper import Keeper
+from twistedkv.app.pki.cluster.others import OtherMembers
+from twistedkv.app.pki.cluster.records import INVITATIONS, RegisterWriter, described, id_of
+from twistedkv.app.pki.cluster.rotation import name_of
+from twistedkv.app.pki.cluster.trust import Trust, invalid, refusal
+from twistedkv.app.pki.files.signing import subject_names, subject_of
+from twistedkv.config.addresses import is_local
+from twistedkv.config.urls import Url, parse_url
+from twistedkv.pb import certificates_pb2 as pb
+from twistedkv.protocols.tls.certificates import key_id
+from twistedkv.protocols.tls.issued import CLIENT_NAME, DER, INVITATION_NAME, INVITED, PEER_NAME, PEM, SERVER_NAME
+from twistedkv.server.membership.reconfiguration import Reconfiguration, parse_peer_urls
+from twistedkv.state.cluster.members import MemberInfo, Membership
+from twistedkv.state.cluster.register import Register
+
+INVITATION_LIFE: Final = timedelta(hours=1)
+
+_MEMBER_NAMES: Final = (SERVER_NAME, PEER_NAME, CLIENT_NAME)  # of a member's certificates, in the order of its requests
+_MAX_NAME_BYTES: Final = 64  # RFC 5280, ub-common-name
+_PUBLIC_KEY_BYTES: Final = 32  # of Ed25519
+_MAX_ENDPOINTS: Final = 3  # in a token
+_USED: Final = "this invitation was already used; ask for a new one"
+
+
+class Invitations:
+    """Both ends of an invitation, on a member. The service has checked who the caller is.
+
+    Args:
+        client_urls, peer_urls: those that this member advertises.
+        until_readable: waits until this member has applied all changes that were acknowledged before.
+    """
+
+    def __init__(
+        self,
+        *,
+        client_urls: Sequence[Url],
+        peer_urls: Sequence[Url],
+        membership: Membership,
+        reconfiguration: Reconfiguration,
+        until_readable: Callable[[], Awaitable[object]],
+        register: Register,
+        writer: RegisterWriter,
+        trust: Trust,
+        others: OtherMembers,
+        keeper: Keeper,
+        now: Callable[[], datetime],
+    ) -> None:
+        self._own_client_urls = client_urls
+        self._own_peer_urls = peer_urls
+        self._membership = membership
+        self._reconfiguration = reconfiguration
+        self._until_readable = until_readable
+        self._register = register
+        self._writer = writer
+        self._trust = trust
+        self._others = others
+        self._keeper = keeper
+        self._now = now
+
+    # --- inviting ------------------------------------------------------------------------------------
+
+    async def invite(self, request: pb.InviteRequest) -> pb.Invitation:
+        """Record an invitation, and return it. Its secret is missing, because only the caller has that."""
+        _check_name(request.name)
+        if len(request.public_key) != _PUBLIC_KEY_BYTES:
+            raise invalid("an invitation needs an Ed25519 key")
+        if request.is_member:
+            await self._prepare_for_member(request)
+        await self._keeper.begin()
+        await self._others.check(self._others.outsiders())  # etcd would take the invitation for a client's certificate
+
+        public_key = Ed25519PublicKey.from_public_bytes(request.public_key)
+        certificate = self._trust.issuer(for_client=True).invite(public_key, self._now(), INVITATION_LIFE)
+        issued = described(certificate)
+        issued.name = request.name
+        issued.use = pb.Issued.MEMBER_INVITATION if request.is_member else pb.Issued.USER_INVITATION
+        if self._register.issued(issued.key) is not None:
+            raise invalid("an invitation needs a new key")
+        await self._writer.propose([pb.Record(issued=issued)])
+        return pb.Invitation(
+            name=request.name,
+            is_member=request.is_member,
+            endpoints=self._client_urls()[:_MAX_ENDPOINTS],
+            pins=[bytes.fromhex(id_of(each)) for each in self._trust.authorities()],
+            certificate=certificate.public_bytes(DER),
+        )
+
+    async def _prepare_for_member(self, request: pb.InviteRequest) -> None:
+        """Check that the name is free, and that a new member can reach this one."""
+        await self._until_readable()
+        members = self._membership.listed()
+        names = [each.name.partition("@")[0] for each in members]  # without the suffix of a replica
+        if request.name in names:
+            raise refusal(f"the cluster already has a member {request.name}; choose another name, or remove it first")
+        if not request.allows_loopback and self._is_only_local():
+            raise refusal(
+                "other machines cannot reach this member, which listens only on loopback; restart it with --address "
+                "and its IP address, or use `member invite --local` for a member on this machine"
+            )
+        # A single member may have got its address only at a restart, so the cluster still has the old one.
+        peer_urls = [str(url) for url in self._own_peer_urls]
+        if len(members) == 1 and set(members[0].peer_urls) != set(peer_urls):
+            await self._reconfiguration.update(members[0].id, peer_urls)
+
+    def _is_only_local(self) -> bool:
+        """Whether another machine could not reach the peer port, or no client port to redeem the invitation."""
+        client_urls = [parse_url(url) for url in self._client_urls()]
+        return all(map(is_local, self._own_peer_urls)) or all(map(is_local, client_urls))
+
+    # --- redeeming -----------------------------------------------------------------------------------
+
+    async def redeem(self, presented: x509.Certificate, request: pb.RedeemRequest) -> pb.RedeemResponse:
+        """Issue the certificates for an invitation. A member is also added to the cluster, as a learner.
+
+        Args:
+            presented: the invitation's certificate, with which the caller has connected.
+        """
+        await self._until_readable()
+        self._trust.check_manageable()
+        invitation = self._open_invitation(presented)
+        is_member = invitation.use == pb.Issued.MEMBER_INVITATION
+        keys = _proven_keys(request.requests, is_member=is_member)
+        key_ids = [key_id(each) for each in keys]
+        if invitation.redeemed_by not in ("", " ".join(key_ids)):
+            raise refusal(_USED)
+        self._check_not_revoked(key_ids)
+
+        # Signing comes first, so that an invalid request does not use the invitation up.
+        certificates = self._for_member(keys, request) if is_member else [self._for_user(keys[0], invitation.name)]
+        if not invitation.redeemed_by:
+            await self._bind(invitation, key_ids)
+        member = await self._add_member(request.peer_urls, key_ids[0], invitation.name) if is_member else None
+        self._check_not_revoked([invitation.key, *key_ids])  # while this call has waited
+        await self._record(invitation.key, certificates, member)
+
+        response = pb.RedeemResponse(
+            certificates=[each.public_bytes(PEM) for each in certificates],
+            authorities=self._trust.authorities_pem(),
+            client_urls=self._client_urls(),
+        )
+        if is_member:
+            response.peer_urls.extend(url for each in self._membership.voters() for url in each.peer_urls)
+            response.max_learners = self._membership.max_learners
+        return response
+
+    def _open_invitation(self, presented: x509.Certificate) -> pb.Issued:
+        """The record of an invitation that is neither revoked nor expired."""
+        invitation = self._register.issued(id_of(presented))
+        if invitation is None or invitation.is_revoked or invitation.use not in INVITATIONS:
+            raise refusal("this invitation was revoked, or is for another cluster; ask for a new one")
+        if invitation.expires <= self._now().timestamp():
+            raise refusal("this invitation has expired; ask for a new one")
+        return invitation
+
+    def _check_not_revoked(self, key_ids: Iterable[str]) -> None:
+        if not self._register.revoked.isdisjoint(key_ids):
+            raise refusal(_USED)
+
+    def _for_user(self, key: CertificatePublicKeyTypes, name: str) -> x509.Certificate:
+        return self._trust.issuer(for_client=True).issue(subject_of(name, INVITED), key, self._now())
+
+    def _for_member(
+        self, keys: Sequence[CertificatePublicKeyTypes], request: pb.RedeemRequest
+    ) -> list[x509.Certificate]:
+        if not all(parse_url(url).secure for url in parse_peer_urls(request.peer_urls)):
+            raise invalid("the peer URLs of an invited member must begin with https://")
+        try:
+            hosts = subject_names(request.hosts)
+        except ValueError as error:
+            raise invalid(f"invalid host: {error}") from error
+        certificates = []
+        for name, key in zip(_MEMBER_NAMES, keys, strict=True):
+            is_client = name == CLIENT_NAME
+            issuer = self._trust.issuer(for_client=is_client)
+            certificates.append(issuer.issue(subject_of(name), key, self._now(), hosts=() if is_client else hosts))
+        return certificates
+
+    async def _bind(self, invitation: pb.Issued, key_ids: Sequence[str]) -> None:
+        """Reserve the invitation for these keys. Of several callers at the same time, only one succeeds."""
+        are_distinct = len(set(key_ids)) == len(key_ids)
+        are_unknown = all(self._register.issued(each) is None for each in key_ids)
+        if not (are_distinct and are_unknown):  # the caller would take over the record of somebody else
+            raise invalid("an invitation needs new keys")
+        bound = pb.Record(issued=invitation)
+        bound.issued.redeemed_by = " ".join(key_ids)
+        await self._writer.propose([bound])
+
+    async def _add_member(self, peer_urls: Iterable[str], server_key_id: str, name: str) -> MemberInfo:
+        """Add a learner, unless an earlier attempt with the same keys has done so."""
+        urls = parse_peer_urls(peer_urls)
+        with_same_urls = [each for each in self._membership.listed() if set(each.peer_urls) == set(urls)]
+        recorded = self._register.issued(server_key_id)
+        if recorded is not None:  # an earlier attempt has lost only its response
+            member = self._membership.members.get(recorded.member)
+        else:  # an earlier attempt may have ended between adding the learner and recording its keys
+            member = with_same_urls[0] if with_same_urls else None
+
+        if member is None:
+            added = await self._reconfiguration.add(urls, is_learner=True)
+            member = added.member
+        elif member.name:  # it has been started
+            raise refusal(_USED if recorded else f"{name_of(member)} has the peer URL {urls[0]}; remove it first")
+        elif member not in with_same_urls:
+            await self._reconfiguration.update(member.id, urls)
+        return MemberInfo(member.id, tuple(urls), name)
+
+    async def _record(
+        self, invitation_key: str, certificates: Sequence[x509.Certificate], member: MemberInfo | None
+    ) -> None:
+        issued = [described(each, member) for each in certificates]
+        # A revocation cannot know the new keys yet. With the invitation's record, this entry fails if one comes first.
+        invitation = self._register.issued(invitation_key)
+        if invitation is not None:
+            issued.insert(0, invitation)
+        await self._writer.propose([pb.Record(issued=each) for each in issued])
+
+    def _client_urls(self) -> list[str]:
+        """The URLs with TLS of all voters, this member's first."""
+        urls = [str(url) for url in self._own_client_urls]
+        for voter in self._membership.voters():
+            urls += voter.client_urls
+        return [url for url in dict.fromkeys(urls) if url.startswith("https://")]
+
+
+def _check_name(name: str) -> None:
+    is_reserved = name in (*_MEMBER_NAMES, INVITATION_NAME)
+    if is_reserved or not name.isprintable() or not 0 < len(name.encode()) <= _MAX_NAME_BYTES:
+        raise invalid(f"no certificate can have the name {name!r}")
+
+
+def _proven_keys(requests: Sequence[bytes], *, is_member: bool) -> list[CertificatePublicKeyTypes]:
+    """The public keys in signing requests, whose signatures prove that the caller has the private ones."""
+    count = len(_MEMBER_NAMES) if is_member else 1
+    try:
+        parsed = [x509.load_der_x509_csr(each) for each in requests[: count + 1]]  # enough to see that it has too many
+        if len(parsed) == count and all(each.is_signature_valid for each in parsed):
+            return [each.public_key() for each in parsed]
+    except (ValueError, UnsupportedAlgorithm) as error:
+        raise invalid(f"invalid signing request: {error}") from error
+    invited = "a member" if is_member else "a user"
+    raise invalid(f"this invitation is for {invited}, and needs {count} signed requests")

@@ -1,0 +1,134 @@
+"""``--join``: gets a new member its certificates and its place in the cluster, and later its vote.
+
+Each step can be repeated. The keys are saved first, because the cluster accepts the invitation again only for the same
+keys. The file that says that the member has joined is saved last.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from dataclasses import replace
+from typing import Final
+
+from twisted.internet.interfaces import IReactorTime
+from twisted.internet.task import deferLater
+from twisted.logger import Logger
+
+from twistedkv.app.pki.files.directory import Certificates, make_home, own_key
+from twistedkv.app.pki.files.issuing import LOOPBACK
+from twistedkv.app.platform import Platform
+from twistedkv.config.invitations import Joined
+from twistedkv.config.options import Config
+from twistedkv.errors import KVError, NotLearnerError, TooManyLearnersError, UnhealthyError
+from twistedkv.pb.certificates_pb2 import Invitation, RedeemRequest, RedeemResponse
+from twistedkv.privatefiles import replace_file
+from twistedkv.protocols.tls.issued import signing_request
+from twistedkv.server.bootstrap.founding import BootstrapError
+from twistedkv.storage.wal.files import WAL
+from twistedkv.waiting.repeatederror import RepeatedError
+
+_REDEEM_RETRY_S: Final = 1.0
+_PROMOTE_RETRY_S: Final = 0.5
+_REASONS_TO_WAIT: Final = {
+    TooManyLearnersError: "another learner must be promoted or removed first, or --max-learners raised everywhere",
+    UnhealthyError: "too few members have been connected for the last seconds",
+}
+
+_log = Logger()
+
+
+async def join(config: Config, platform: Platform) -> Config:
+    """Redeem the invitation, unless this member has done so. Returns the options with what the cluster has told it.
+
+    Raises:
+        BootstrapError: the invitation or the data directory cannot be used.
+        CannotListenError: a port is in use.
+    """
+    from twistedkv.client.invitations import begin_attempt, name_of  # only this needs the client library
+
+    assert config.join is not None
+    invitation = config.join.invitation
+    files = Certificates.at(config.own_certificates_directory)
+    earlier = Joined.read(config.data_dir)
+    if earlier is not None and earlier.invitation == name_of(invitation):
+        return config
+    if earlier is not None or files.ca.key.exists() or WAL.exists(config.wal_directory):
+        raise BootstrapError(
+            f"{config.data_dir} belongs to a member that did not join with this invitation; start that member with its "
+            "own options, or choose an empty --data-dir"
+        )
+    platform.check_ports(config)  # before the cluster gets a learner that could not start
+
+    home = make_home(config.own_certificates_directory)
+    pairs = list(files.leaves.values())
+    begin_attempt(invitation, home, [pair.key for pair in pairs])
+    request = RedeemRequest(
+        requests=[signing_request(own_key(pair)) for pair in pairs],
+        hosts=_hosts(config, invitation, platform),
+        peer_urls=[str(url) for url in config.initial_advertise_peer_urls],
+    )
+    response = await _redeem(invitation, request, config, platform)
+
+    for pair, certificate in zip(pairs, response.certificates, strict=True):
+        replace_file(pair.certificate, certificate)
+    replace_file(files.ca.certificate, response.authorities)
+    joined = Joined(
+        invitation=name_of(invitation),
+        address=config.address,
+        peer_urls=list(response.peer_urls),
+        max_learners=response.max_learners,
+    )
+    replace_file(Joined.file(config.data_dir), joined.encoded())
+    _log.info("got certificates from the cluster, which has added this member as a learner")
+    return replace(config, max_learners=response.max_learners)
+
+
+async def become_voter(
+    *,
+    clock: IReactorTime,
+    is_waiting: Callable[[], bool],
+    promote: Callable[[], Awaitable[object]],
+    until_readable: Callable[[], Awaitable[object]],
+) -> None:
+    """Have this member promoted if it is a learner. Call it when the member has caught up with the log.
+
+    Args:
+        is_waiting: returns whether the member runs, and is still a learner.
+        promote: asks the leader to promote it.
+        until_readable: waits until the member has applied all changes that were acknowledged before.
+    """
+    last_error = RepeatedError()
+    while is_waiting():
+        try:
+            await promote()
+            await until_readable()
+        except NotLearnerError:  # this member has not applied its promotion yet
+            await deferLater(clock, _PROMOTE_RETRY_S)
+        except KVError as error:
+            if last_error.is_new(error):
+                _log.info("waiting to be promoted: {error}", error=error)
+            await deferLater(clock, _PROMOTE_RETRY_S)
+        else:
+            _log.info("this member has caught up, and was promoted")
+
+
+def _hosts(config: Config, invitation: Invitation, platform: Platform) -> list[str]:
+    """The names and addresses for the certificates of server and peer."""
+    source = platform.address_towards(invitation.endpoints)  # the others check the address from which a peer connects
+    urls = (*config.advertise_client_urls, *config.initial_advertise_peer_urls)
+    hosts = [*LOOPBACK, platform.host_name(), source, *(url.host for url in urls if not url.is_socket)]
+    return [host for host in hosts if host]
+
+
+async def _redeem(invitation: Invitation, request: RedeemRequest, config: Config, platform: Platform) -> RedeemResponse:
+    """Redeem the invitation, and wait for as long as the cluster cannot take another learner."""
+    last_error = RepeatedError()
+    while True:
+        try:
+            return await platform.redeem(invitation, request, config.own_certificates_directory)
+        except (TooManyLearnersError, UnhealthyError) as error:
+            if last_error.is_new(error):
+                _log.info("waiting to join: {reason}", reason=_REASONS_TO_WAIT[type(error)])
+        except KVError as error:
+            raise BootstrapError(f"cannot join: {error.text.removeprefix('twistedkv: ')}") from error
+        await deferLater(platform.reactor, _REDEEM_RETRY_S)

@@ -1,0 +1,253 @@
+"""The task that keeps a member's certificates in step with the cluster's register, and the register with the member.
+
+It decides *when* things are done, and in which order. :mod:`.following` and :mod:`.leading` do them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import suppress
+from dataclasses import dataclass
+from enum import Enum, auto
+from typing import Final
+
+from prometheus_client.metrics_core import Metric
+from prometheus_client.registry import Collector
+from twisted.internet.defer import Deferred, DeferredLock
+from twisted.internet.interfaces import IReactorTime
+from twisted.internet.task import deferLater
+from twisted.logger import Logger
+
+from twistedkv.app.pki.cluster.following import Keys, OwnCertificates, Reporter
+from twistedkv.app.pki.cluster.leading import LeaderDuties
+from twistedkv.app.pki.cluster.others import OtherMembers
+from twistedkv.app.pki.cluster.ownfiles import OwnFiles
+from twistedkv.app.pki.cluster.trust import Trust, refusal
+from twistedkv.app.pki.files.directory import CertificateFileError
+from twistedkv.errors import InvariantError, KVError
+from twistedkv.pb.certificates_pb2 import STEADY
+from twistedkv.server.metrics.metrics import single
+from twistedkv.state.cluster.register import Register, RegisterChangedError
+from twistedkv.storage.backend import BackendError
+from twistedkv.waiting.periodic import PeriodicTask
+
+INTERVAL_S: Final = 0.5  # with the 2 s of protocols/tls/revocation.py, how long a revoked client can stay
+
+_DATES_S: Final = 3600  # how often dates are checked, by the wall clock, which may jump
+_STAGE_S: Final = 2  # the same while the CA is replaced, which also depends on who is connected
+_REPORT_INTERVALS: Final = 6  # how long the command that begins the register waits for the members' reports
+
+_log = Logger()
+
+
+class State(Enum):
+    """What a keeper is doing. It rests in the first four states; a *step* leads through the others."""
+
+    EXCLUDED = auto()  # the member's options do not let it follow a register
+    OUTDATED = auto()  # a step is due: something has changed since the last one began, or that one has failed
+    UNMANAGED = auto()  # there is no register for this member's CA
+    CURRENT = auto()  # the files, the register and the member's report agree
+
+    BEGINNING = auto()  # the leader begins the register if the CA is due
+    UPDATING = auto()  # fetches the keys of the CAs, and changes the files
+    REPLACING_LOST = auto()  # the leader creates another new CA, because the key of the first one is lost
+    SHARING = auto()  # gives a standby the CAs; before the report, which lets the replacement go on
+    REPORTING = auto()  # records the member's progress and the certificates that it has seen
+    LEADING = auto()  # the leader advances the replacement of the CA, and forgets what has expired
+
+
+# A step that fails or is cancelled goes back to OUTDATED, and the next interval repeats it from its beginning.
+MOVES: Final[dict[State, tuple[State, ...]]] = {
+    State.EXCLUDED: (),
+    State.OUTDATED: (State.UNMANAGED, State.BEGINNING, State.UPDATING),
+    State.UNMANAGED: (State.OUTDATED,),
+    State.CURRENT: (State.OUTDATED,),
+    State.BEGINNING: (State.UNMANAGED, State.OUTDATED),
+    State.UPDATING: (State.SHARING, State.REPLACING_LOST, State.OUTDATED),
+    State.REPLACING_LOST: (State.OUTDATED,),
+    State.SHARING: (State.REPORTING, State.OUTDATED),
+    State.REPORTING: (State.CURRENT, State.LEADING, State.OUTDATED),
+    State.LEADING: (State.CURRENT, State.OUTDATED),
+}
+
+
+@dataclass(frozen=True, slots=True)
+class _Situation:
+    """What the result of a step depends on, apart from new clients. While it stays the same, no step is needed."""
+
+    register_changes: int
+    period: int  # number of the wall clock's period of _DATES_S or _STAGE_S
+    is_leader: bool
+
+
+class Keeper(PeriodicTask, Collector):
+    """Start it when the member has caught up with the log; an older register could name a CA that was dropped.
+
+    Args:
+        until_readable: waits until this member has applied all changes that were acknowledged before.
+
+    Attributes:
+        state: only the keeper changes it.
+    """
+
+    # Of the other members, the standby's database, the disk, and damaged files.
+    expected_errors = (KVError, BackendError, OSError, ValueError)
+
+    def __init__(
+        self,
+        *,
+        clock: IReactorTime,
+        wall_s: Callable[[], float],
+        is_leader: Callable[[], bool],
+        until_readable: Callable[[], Awaitable[object]],
+        register: Register,
+        files: OwnFiles,
+        trust: Trust,
+        others: OtherMembers,
+        own: OwnCertificates,
+        reporter: Reporter,
+        duties: LeaderDuties,
+    ) -> None:
+        super().__init__(clock, INTERVAL_S)
+        self.state = State.EXCLUDED if trust.excluded_because else State.OUTDATED
+        self._wall_s = wall_s
+        self._is_leader = is_leader
+        self._until_readable = until_readable
+        self._register = register
+        self._files = files
+        self._trust = trust
+        self._others = others
+        self._own = own
+        self._reporter = reporter
+        self._duties = duties
+        self._stepped_in: _Situation | None = None  # when the last step began
+        # Held by steps and by commands. A step would delete the key of a new CA that is not in the register yet.
+        self._lock = DeferredLock()
+
+    def startService(self) -> Deferred[None]:  # type: ignore[override]
+        """Refuse the revoked keys, and make a first step. The Deferred fires when that has ended, even in an error."""
+        if self.state is State.EXCLUDED and self._register.authority.certificates:
+            reason = self._trust.excluded_because
+            _log.warn("this member does not follow the cluster's CA, because {reason}", reason=reason)
+        super().startService()
+        self.tick()
+        stepped: Deferred[None] = Deferred()  # cancelling it ends the member's start; stopService() ends the step
+        self.check_now().chainDeferred(stepped)
+        return stepped
+
+    def tick(self) -> None:
+        """Refuse the revoked keys. That must not wait for a step, which may wait for other members."""
+        self._own.refuse_revoked()
+
+    async def check(self) -> None:
+        """Make a step if one is due."""
+        with suppress(RegisterChangedError):  # another member was faster, which is not worth a warning
+            await self._lock.run(self._step_if_due)
+
+    def report(self, error: BaseException) -> None:
+        """Log why a step has failed."""
+        _log.warn("cannot update the certificates, will retry: {error}", error=error)
+
+    def collect(self) -> Iterator[Metric]:
+        """A metric that only a member with certificates from twistedkv has."""
+        with suppress(CertificateFileError, OSError):  # the next renewal logs it
+            if not self._trust.why_not_manageable():
+                text = "Whether this member has the CA's key, with which it renews its certificates."
+                yield single("twistedkv_certificate_renewal_enabled", "gauge", text, self._files.can_renew)
+
+    # --- commands ------------------------------------------------------------------------------------
+
+    async def begin(self, private_key: bytes = b"") -> None:
+        """Begin the register unless that was done, and record what this member knows.
+
+        Args:
+            private_key: see :meth:`LeaderDuties.begin`, also for the errors.
+        """
+        was_managed = self._trust.is_managed
+        await self._until_readable()
+        self._trust.check_manageable()
+        await self._lock.run(self._duties.begin, private_key)
+        with suppress(*self.expected_errors):  # the next interval repeats the step, and logs its error
+            await self._lock.run(self._step)
+        if not was_managed:
+            await self._wait_for_reports()
+
+    async def rotate(self) -> None:
+        """Create the next CA, unless the CA is already being replaced."""
+        await self._lock.run(self._duties.begin_replacement)
+
+    async def _wait_for_reports(self) -> None:
+        """Give the members that run a moment to record the certificates that they have seen."""
+        for _ in range(_REPORT_INTERVALS):
+            unreported = {each.id for each in self._others.outsiders()}
+            if unreported.isdisjoint(self._others.connected()):
+                return
+            await deferLater(self._clock, INTERVAL_S)
+
+    # --- steps ---------------------------------------------------------------------------------------
+
+    async def _step_if_due(self) -> None:
+        if self.state is State.EXCLUDED:
+            return
+        has_new_clients = self.state is State.CURRENT and self._reporter.has_new_clients
+        if self.state is State.OUTDATED or has_new_clients or self._situation() != self._stepped_in:
+            await self._step()
+
+    async def _step(self) -> None:
+        self._become_outdated()
+        self._stepped_in = self._situation()  # before the step, so that a change during it causes another one
+        try:
+            if self._trust.is_managed:
+                await self._step_with_register()
+            else:
+                await self._step_without_register()
+        except Exception:
+            self._become_outdated()
+            raise
+
+    async def _step_without_register(self) -> None:
+        if self._is_leader():
+            self._move(State.BEGINNING)
+            await self._duties.begin_if_due()
+        self._move(State.UNMANAGED)
+
+    async def _step_with_register(self) -> None:
+        authority = self._register.authority  # the register may get another one while this step waits
+
+        self._move(State.UPDATING)
+        keys = await self._own.update(authority)
+        if keys is Keys.NEW_ONE_LOST and self._is_leader():
+            self._move(State.REPLACING_LOST)
+            await self._duties.create_authority()
+            self._move(State.OUTDATED)
+            return
+        if keys is not Keys.COMPLETE:
+            raise refusal("no other member has sent the CA's key yet; if it is lost, run `tkv certs rotate-ca --force`")
+
+        self._move(State.SHARING)
+        await self._own.share(authority)
+
+        self._move(State.REPORTING)
+        await self._reporter.report(authority)
+
+        if self._is_leader():
+            self._move(State.LEADING)
+            await self._duties.lead()
+        self._move(State.CURRENT)
+
+    def _situation(self) -> _Situation:
+        period_s = _DATES_S if self._register.authority.stage == STEADY else _STAGE_S
+        return _Situation(
+            register_changes=self._register.changes,
+            period=int(self._wall_s() // period_s),
+            is_leader=self._is_leader(),
+        )
+
+    def _become_outdated(self) -> None:
+        if self.state is not State.OUTDATED:
+            self._move(State.OUTDATED)
+
+    def _move(self, state: State) -> None:
+        if state not in MOVES[self.state]:
+            raise InvariantError(f"the keeper of certificates cannot move from {self.state.name} to {state.name}")
+        self.state = state

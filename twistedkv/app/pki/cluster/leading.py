@@ -1,0 +1,171 @@
+"""What one member decides for the whole cluster: to begin the register, and to replace the CA.
+
+The leader does it when it is due, and any member when an administrator asks for it. If two members do it at the same
+time, the register takes only the first change.
+
+The register is begun by the first command that needs it, or when the CA is due. Until then earlier releases can join.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from datetime import datetime, timedelta
+from random import Random
+from typing import Final
+
+from cryptography import x509
+from twisted.logger import Logger
+
+from twistedkv.app.pki.cluster.others import OtherMembers
+from twistedkv.app.pki.cluster.ownfiles import OwnFiles
+from twistedkv.app.pki.cluster.records import RegisterWriter, authorities_of
+from twistedkv.app.pki.cluster.rotation import next_stage
+from twistedkv.app.pki.cluster.trust import Trust, refusal
+from twistedkv.app.pki.files.signing import BACKDATE, Issuer, is_due
+from twistedkv.errors import KVError
+from twistedkv.pb.certificates_pb2 import STEADY, TRUSTING, Authority, Record, Stage
+from twistedkv.protocols.tls.certificates import common_name
+from twistedkv.protocols.tls.issued import CA_NAME, DER
+from twistedkv.state.cluster.members import Membership
+from twistedkv.state.cluster.register import Register
+
+_FORGET_AFTER: Final = timedelta(days=30)  # from the expiry of a certificate
+
+_log = Logger()
+
+
+class LeaderDuties:
+    """The methods change this member's keys and the register, so only one of them may run at a time.
+
+    Args:
+        random: for the names of CAs; keys do not come from it.
+    """
+
+    def __init__(
+        self,
+        *,
+        membership: Membership,
+        register: Register,
+        writer: RegisterWriter,
+        files: OwnFiles,
+        trust: Trust,
+        others: OtherMembers,
+        random: Random,
+        now: Callable[[], datetime],
+    ) -> None:
+        self._membership = membership
+        self._register = register
+        self._writer = writer
+        self._files = files
+        self._trust = trust
+        self._others = others
+        self._random = random
+        self._now = now
+
+    # --- before there is a register ------------------------------------------------------------------
+
+    async def begin_if_due(self) -> None:
+        """Begin the register to replace a CA that is due, unless its key was kept away from a member."""
+        if self._trust.why_not_manageable():
+            return
+        authority = self._files.authorities()[0]
+        now = self._now()
+        has_expired = authority.not_valid_after_utc <= now  # then nobody could get the new CA
+        if has_expired or not is_due(authority, now) or self._files.issuer(authority) is None:
+            return
+        try:
+            all_have_key = await self._others.check(self._membership.listed())
+            if all_have_key:
+                await self.begin(b"")
+        except KVError as error:  # it is tried again in the next hour
+            _log.warn("cannot renew the CA: {error}", error=error)
+
+    async def begin(self, private_key: bytes) -> None:
+        """Begin the register with this member's CA, unless that was done.
+
+        Args:
+            private_key: the CA's key in PEM, which this member saves; empty if it already has that key.
+
+        Raises:
+            RPCError: a member cannot follow the register, or the CA's key is wrong or missing.
+            ValueError: ``private_key`` is not a key.
+        """
+        authorities = self._files.authorities()
+        given_keys = self._files.keys_in(private_key, authorities) if private_key else []
+        if private_key and not given_keys:
+            raise refusal("this is not the key of the cluster's CA")
+        if not self._trust.is_managed:
+            await self._others.check(self._membership.listed())
+        if given_keys:
+            self._files.add_keys(given_keys)
+        if self._trust.is_managed:  # also if another member has begun it meanwhile
+            return
+        self._check_can_begin(authorities)
+        await self._writer.raise_feature_level()
+        if self._trust.is_managed:
+            return
+        # A restored register may have records of another CA. They stay valid only if ours has replaced that CA.
+        is_first_authority = common_name(authorities[0]) == CA_NAME
+        if is_first_authority:
+            await self._writer.forget([each for each in self._register.all_issued() if not each.is_revoked])
+        await self._set_authorities(authorities)
+        _log.info("the cluster manages its certificates from now on")
+
+    def _check_can_begin(self, authorities: Sequence[x509.Certificate]) -> None:
+        # The register and invitations name their CA only by its subject.
+        have_same_name = len({each.subject for each in authorities}) < len(authorities)
+        if len(authorities) > 1 and (have_same_name or not self._files.has_keys_of(authorities)):
+            raise refusal("this member trusts two CAs of twistedkv; finish the replacement of the CA first")
+        self._trust.issuer(for_client=True)  # raises an error without the CA's key
+
+    # --- with a register -----------------------------------------------------------------------------
+
+    async def lead(self) -> None:
+        """Begin the replacement of the CA if it is due, advance it, and forget what has expired."""
+        now = self._now()
+        if is_due(authorities_of(self._register.authority)[0], now):
+            await self.begin_replacement()
+        *old_ones, newest = authorities_of(self._register.authority)
+        if self._register.authority.stage == TRUSTING and now < newest.not_valid_before_utc:
+            await self._set_authorities(old_ones)  # the clock of its creator was wrong
+            return
+        await self._advance(now)
+        await self._forget_expired(now)
+
+    async def begin_replacement(self) -> None:
+        """Create the next CA, unless the CA is already being replaced."""
+        if self._register.authority.stage == STEADY:
+            await self.create_authority()
+
+    async def create_authority(self) -> None:
+        """Create the next CA, and enter the first stage. A replacement that is in progress begins again."""
+        old = authorities_of(self._register.authority)[0]
+        now = self._now()
+        # A standby tells from the dates which CA is the later one, so they must rise even if the clock was set back.
+        last_created = self._files.authorities()[-1].not_valid_before_utc + BACKDATE
+        created = max(now, last_created + timedelta(seconds=1))
+        new = Issuer.create(f"{CA_NAME} {now:%Y-%m-%d} {self._random.getrandbits(24):06x}", created)
+        self._files.add_keys([new.key])  # first, so that a crash does not leave a CA whose key nobody has
+        await self._set_authorities([old, new.certificate])
+        _log.info("replacing the CA by {name}", name=common_name(new.certificate))
+
+    async def _advance(self, now: datetime) -> None:
+        records = next_stage(self._register, self._membership.listed(), self._others.connected(), now)
+        if records:
+            await self._writer.propose(records)
+            stage = Stage.Name(self._register.authority.stage)
+            _log.info("the replacement of the CA is in stage {stage}", stage=stage)
+
+    async def _forget_expired(self, now: datetime) -> None:
+        """Revoked keys stay, because they could get a new certificate."""
+        limit_s = (now - _FORGET_AFTER).timestamp()
+        expired = [each for each in self._register.all_issued() if each.expires < limit_s and not each.is_revoked]
+        await self._writer.forget([each for each in expired if not self._others.use_key_of(each)])
+
+    async def _set_authorities(self, authorities: Sequence[x509.Certificate]) -> None:
+        authority = Authority(
+            certificates=[each.public_bytes(DER) for each in authorities],
+            stage=TRUSTING if len(authorities) > 1 else STEADY,
+            since=int(self._now().timestamp()),
+        )
+        await self._writer.propose([Record(authority=authority)])

@@ -1,0 +1,218 @@
+"""The Certificates service, which only twistedkv has: invitations, renewals, revocations and a new CA.
+
+A caller gets a certificate only with the name in its invitation or in its current certificate. The other methods need
+an administrator's certificate as well as the root role, because any client can make itself root while authentication is
+disabled.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterable
+from datetime import datetime
+from functools import partial
+from typing import Final
+
+from cryptography import x509
+from google.protobuf.message import Message
+
+from twistedkv.api.services.replies import ResponseHeaders, replying
+from twistedkv.app.pki.cluster.following import Reporter
+from twistedkv.app.pki.cluster.invitations import Invitations
+from twistedkv.app.pki.cluster.keeper import Keeper
+from twistedkv.app.pki.cluster.others import OtherMembers
+from twistedkv.app.pki.cluster.records import RegisterWriter, described, for_one_entry, id_of, in_fixed_order
+from twistedkv.app.pki.cluster.rotation import name_of, waiting_for
+from twistedkv.app.pki.cluster.trust import Trust, invalid, refusal
+from twistedkv.app.pki.files.signing import is_due, is_signed_by
+from twistedkv.errors import Code, RPCError
+from twistedkv.pb import certificates_pb2 as pb
+from twistedkv.pb.methods import ADOPT, INVITE, LIST_CERTIFICATES, REDEEM, RENEW, REVOKE, ROTATE
+from twistedkv.protocols.rpc import Call, ServerMethod
+from twistedkv.protocols.tls.issued import CLIENT_NAME, DER, INVITATION_NAME, PEER_NAME, PEM, SERVER_NAME
+from twistedkv.state.auth.store import ROOT
+from twistedkv.state.cluster.members import Membership
+from twistedkv.state.cluster.register import Register, revocation
+
+_MIN_ID: Final = 8  # characters of a key's ID that select it
+
+
+class CertificateService:
+    """All methods of the service.
+
+    Args:
+        until_readable: waits until this member has applied all changes that were acknowledged before.
+    """
+
+    def __init__(
+        self,
+        *,
+        headers: ResponseHeaders,
+        membership: Membership,
+        until_readable: Callable[[], Awaitable[object]],
+        register: Register,
+        writer: RegisterWriter,
+        trust: Trust,
+        others: OtherMembers,
+        reporter: Reporter,
+        keeper: Keeper,
+        invitations: Invitations,
+        now: Callable[[], datetime],
+    ) -> None:
+        self._headers = headers
+        self._membership = membership
+        self._until_readable = until_readable
+        self._register = register
+        self._writer = writer
+        self._trust = trust
+        self._others = others
+        self._reporter = reporter
+        self._keeper = keeper
+        self._invitations = invitations
+        self._now = now
+
+    def methods(self) -> list[ServerMethod]:
+        """The methods of this service, for the method table."""
+        serving = partial(replying, to_the_end=True)
+        return [
+            ServerMethod(INVITE, serving(self._invite)),
+            ServerMethod(REDEEM, serving(self._redeem)),
+            ServerMethod(RENEW, serving(self._renew)),
+            ServerMethod(LIST_CERTIFICATES, serving(self._list)),
+            ServerMethod(REVOKE, serving(self._revoke)),
+            ServerMethod(ROTATE, serving(self._rotate)),
+            ServerMethod(ADOPT, serving(self._adopt)),
+        ]
+
+    # --- for the holder of an invitation or a certificate --------------------------------------------
+
+    async def _redeem(self, call: Call) -> bytes:
+        request = pb.RedeemRequest.FromString(call.message)
+        if call.peer.common_name != INVITATION_NAME:
+            raise RPCError(Code.PERMISSION_DENIED, "twistedkv: this call needs the certificate of an invitation")
+        presented = x509.load_der_x509_certificate(call.peer.certificate)
+        return self._encoded(await self._invitations.redeem(presented, request))
+
+    async def _renew(self, call: Call) -> bytes:
+        """Issue the caller's certificate again. The register learns of the new one when the caller connects with it."""
+        request = pb.RenewRequest.FromString(call.message)
+        await self._until_readable()
+        self._trust.check_manageable()
+        if not call.peer.certificate or call.peer.common_name in (SERVER_NAME, PEER_NAME, INVITATION_NAME):
+            raise RPCError(Code.PERMISSION_DENIED, "twistedkv: only the certificate of a client can be renewed")
+        old = x509.load_der_x509_certificate(call.peer.certificate)
+        issuer = self._trust.issuer(for_client=True)
+        now = self._now()
+        if id_of(old) in self._register.revoked or old.not_valid_after_utc <= now:
+            raise refusal("this certificate was revoked or has expired; ask for a new invitation")
+        if not any(is_signed_by(old, each) for each in self._trust.authorities()):
+            raise refusal("this certificate is not from the cluster's own CA; renew it where it was issued")
+        response = pb.RenewResponse(authorities=self._trust.authorities_pem())
+        if request.is_forced or is_due(old, now) or not is_signed_by(old, issuer.certificate):
+            response.certificate = issuer.issue(old.subject, old.public_key(), now).public_bytes(PEM)
+        return self._encoded(response)
+
+    # --- for administrators --------------------------------------------------------------------------
+
+    async def _invite(self, call: Call) -> bytes:
+        request = pb.InviteRequest.FromString(call.message)
+        self._check_administrator(call)
+        invitation = await self._invitations.invite(request)
+        return self._encoded(pb.InviteResponse(invitation=invitation))
+
+    async def _list(self, call: Call) -> bytes:
+        self._check_administrator(call)
+        await self._until_readable()
+        recorded = self._register.all_issued() if self._trust.is_managed else []
+        latest = {each.key: each for each in (*recorded, *self._reporter.unrecorded())}
+        return self._status(latest.values())
+
+    async def _revoke(self, call: Call) -> bytes:
+        request = pb.RevokeRequest.FromString(call.message)
+        self._check_administrator(call)
+        await self._keeper.begin()
+        while True:  # more records may match after each entry, for example if an invitation was redeemed meanwhile
+            selected = self._to_revoke(request)
+            left = in_fixed_order(each for each in selected if not each.is_revoked)
+            if not left:
+                return self._status(selected)
+            await self._writer.propose([revocation(each) for each in for_one_entry(left)])
+
+    async def _rotate(self, call: Call) -> bytes:
+        request = pb.RotateRequest.FromString(call.message)
+        self._check_administrator(call)
+        await self._keeper.begin()
+        if not request.finishes and not request.is_forced:
+            await self._others.check(self._others.outsiders())  # they would never trust the new CA
+            await self._keeper.rotate()
+        elif self._register.authority.stage != pb.STEADY:
+            record = pb.Record(authority=self._register.authority)
+            record.authority.finishes = True
+            record.authority.is_forced |= request.is_forced
+            await self._writer.propose([record])
+        return self._status(())
+
+    async def _adopt(self, call: Call) -> bytes:
+        request = pb.AdoptRequest.FromString(call.message)
+        self._check_administrator(call)
+        try:
+            await self._keeper.begin(request.private_key)
+        except ValueError as error:
+            raise invalid(f"the CA cannot be used: {error}") from error
+        return self._status(())
+
+    def _check_administrator(self, call: Call) -> None:
+        self._trust.check_manageable()
+        if call.peer.user != ROOT and call.peer.common_name not in (CLIENT_NAME, ROOT):
+            raise RPCError(
+                Code.PERMISSION_DENIED,
+                "twistedkv: this needs an administrator's certificate; run the command on a member's machine, or log "
+                "in with an invitation from `tkv user invite root`",
+            )
+
+    # --- what a revocation names ---------------------------------------------------------------------
+
+    def _to_revoke(self, request: pb.RevokeRequest) -> list[pb.Issued]:
+        """The records of clients and invitations that the request names, whether they are revoked or not."""
+        found = [self._by_certificate(request.certificate)] if request.certificate else self._by_name(request.name)
+        members = self._membership.members
+        keys_of_members = {key for member_id in members for key in self._register.progress(member_id).keys}
+        of_clients = [each for each in found if each.key not in keys_of_members and each.member not in members]
+        # A user may have the name of a member. But if only the member's used invitation is left, the member was meant.
+        if len(of_clients) < len(found) and all(each.redeemed_by for each in of_clients):
+            raise refusal(f"this is a certificate of member {found[0].name}; `tkv member remove` revokes it")
+        return of_clients
+
+    def _by_certificate(self, content: bytes) -> pb.Issued:
+        try:
+            given = described(x509.load_der_x509_certificate(content))
+        except ValueError as error:
+            raise invalid("this is not a certificate") from error
+        if any(given.key == id_of(each) for each in self._trust.authorities()):
+            raise refusal("this is the certificate of the CA; `tkv certs rotate-ca` replaces it")
+        return self._register.issued(given.key) or given
+
+    def _by_name(self, name: str) -> list[pb.Issued]:
+        """The records with this name, or else those whose key's ID begins with it."""
+        known = self._register.all_issued()
+        found = [each for each in known if each.name == name]
+        if not found and len(name) >= _MIN_ID:
+            found = [each for each in known if each.key.startswith(name.lower())]
+        if not found:
+            raise refusal(f"no member has seen a certificate of {name!r}; see `tkv certs list`, or name its file")
+        return found
+
+    # --- responses -----------------------------------------------------------------------------------
+
+    def _status(self, issued: Iterable[pb.Issued]) -> bytes:
+        response = pb.RegisterResponse(issued=issued)
+        if self._trust.is_managed:
+            awaited = waiting_for(self._register, self._membership.listed(), self._others.connected(), self._now())
+            response.authority.CopyFrom(self._register.authority)
+            response.waiting_for.extend(awaited)
+            response.outsiders.extend(name_of(each) for each in self._others.outsiders())
+        else:
+            response.authority.certificates.extend(each.public_bytes(DER) for each in self._trust.authorities())
+        return self._encoded(response)
+
+    def _encoded(self, response: Message) -> bytes:
+        return self._headers.at(0) + response.SerializeToString()

@@ -1,0 +1,235 @@
+"""Creates the certificates of a server, a peer and a client in a directory, so that TLS works without configuration.
+
+Valid certificates are kept. A certificate is created again if it is missing, was not signed by the CA, is due for
+renewal, or was created while the clock was ahead. A member keeps its keys, because they are what a revocation names.
+
+The CA signs the certificates of both clients and peers. They differ in the common name: members that use these
+certificates only accept peers with :data:`PEER_NAME`.
+
+All members of a cluster need the same CA. If its key is to stay in one place, :func:`issue_certificates` creates the
+members' certificates there, and :func:`given_certificates` checks them on the members.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from datetime import datetime
+from pathlib import Path
+from typing import Final
+
+from cryptography import x509
+
+from twistedkv.app.pki.files.authority import (
+    copy_authority,
+    ensure_issuers,
+    existing_issuer,
+    find_authority,
+    trusted_authorities,
+)
+from twistedkv.app.pki.files.directory import (
+    CertificateFileError,
+    Certificates,
+    Pair,
+    make_home,
+    own_key,
+    read_certificate,
+    read_keys,
+)
+from twistedkv.app.pki.files.signing import (
+    LEAF_DAYS,
+    Issuer,
+    hosts_of,
+    is_due,
+    is_signed_by,
+    subject_names,
+    subject_of,
+)
+from twistedkv.privatefiles import replace_file
+from twistedkv.protocols.tls.certificates import common_name, is_good_for
+from twistedkv.protocols.tls.issued import CLIENT_NAME, PEER_NAME, PEM, Key, key_pem, new_key
+
+LOOPBACK: Final = ("localhost", "127.0.0.1", "::1")  # in the certificates of all servers and peers
+
+_MAX_KEPT_HOSTS: Final = 64  # of a certificate that is replaced; a pod gets another address at each start
+
+
+def ensure_certificates(
+    directory: str | Path, hosts: Sequence[str], *, now: datetime, days: int = LEAF_DAYS
+) -> Certificates:
+    """Create a CA and the three certificates in ``directory``, unless valid ones exist.
+
+    Args:
+        hosts: names and IP addresses for the certificates of server and peer, in addition to localhost. A certificate
+            that lacks one of them is created again.
+        days: how long new certificates are valid.
+
+    Raises:
+        CertificateFileError: the CA cannot be used.
+        OSError: the directory cannot be written.
+    """
+    files = Certificates.at(make_home(directory))
+    _issue_missing(files, ensure_issuers(files.ca, now), hosts, now, days)
+    return files
+
+
+def issue_certificates(
+    directory: str | Path, authority: str | Path, hosts: Sequence[str], *, now: datetime
+) -> Certificates:
+    """Create the three certificates in ``directory``, signed by the CA in another directory, unless valid ones exist.
+
+    ``directory`` also gets the CA's certificate, but not its key.
+
+    Args:
+        authority: the CA's directory. The CA may have been made by another tool; it is created if it does not exist.
+        hosts: names and IP addresses for the certificates of server and peer, in addition to localhost.
+
+    Raises:
+        CertificateFileError: the CA cannot be used, or ``directory`` has another CA.
+        OSError: a directory cannot be written.
+    """
+    source = find_authority(Path(authority))
+    if not source.certificate.exists():
+        make_home(authority)
+    issuers = ensure_issuers(source, now)
+    files = Certificates.at(make_home(directory))
+    copy_authority(source, issuers[0], files.ca)
+    _issue_missing(files, issuers, hosts, now, LEAF_DAYS)
+    return replace(files, ca=replace(files.ca, key=source.key))
+
+
+def issue_user_certificate(directory: str | Path, user: str, authority: str | Path | None, *, now: datetime) -> Pair:
+    """Create a client certificate whose common name is a user of the cluster, unless a valid one exists.
+
+    Args:
+        directory: for the certificate, which is named after the user.
+        authority: the CA's directory; None if its key is in ``directory``.
+
+    Raises:
+        CertificateFileError: the CA does not exist or cannot be used, or ``directory`` has another CA.
+        OSError: the directory cannot be written.
+    """
+    source = find_authority(Path(directory if authority is None else authority))
+    issuer = existing_issuer(source, now)
+    home = make_home(directory)
+    if source.key.parent.resolve() != home.resolve():
+        copy_authority(source, issuer, Certificates.at(home).ca)
+    pair = Pair.named(home, user)
+    if _fault(pair, [issuer.certificate], [], is_peer=False) or is_due(read_certificate(pair), now):
+        _write(pair, new_key(), issuer, name=user, hosts=[], now=now, days=LEAF_DAYS)
+    return pair
+
+
+def renew_certificates(
+    directory: str | Path, authority: str | Path | None, hosts: Sequence[str], *, now: datetime
+) -> Certificates:
+    """Create the three certificates in ``directory`` again, whatever their age.
+
+    Args:
+        authority: the CA's directory; None if its key is in ``directory``. It may be a new CA that ``ca.crt`` in
+            ``directory`` lists beside the old one.
+        hosts: names and IP addresses for the certificates of server and peer, in addition to localhost. If there are
+            none, those of the old server certificate are used.
+
+    Raises:
+        CertificateFileError: ``directory`` has no certificates of ours, or the CA cannot be used.
+        OSError: the directory cannot be written.
+    """
+    files = Certificates.at(Path(directory))
+    source = files.ca if authority is None else find_authority(Path(authority))
+    issuer = existing_issuer(source, now)
+    try:
+        old_names = hosts_of(read_certificate(files.server))
+    except (OSError, ValueError) as error:
+        raise CertificateFileError(f"{directory} has no certificates to renew: {error}") from error
+    if issuer.certificate not in trusted_authorities(files.ca):
+        raise CertificateFileError(
+            f"the certificates in {directory} are not from the CA in {source.key.parent}; to replace their CA, first "
+            f"append {source.certificate} to {files.ca.certificate}"
+        )
+    names = subject_names((*LOOPBACK, *hosts)) if hosts else old_names
+    for name, pair in files.leaves.items():
+        _write(pair, own_key(pair), issuer, name=name, hosts=names, now=now, days=LEAF_DAYS)
+    return replace(files, ca=replace(files.ca, key=source.key))
+
+
+def reissue(pair: Pair, issuer: Issuer, *, now: datetime, days: int) -> None:
+    """Replace one of a member's certificates by one from ``issuer``, unless it is from that CA."""
+    old = read_certificate(pair)
+    if not is_signed_by(old, issuer.certificate):
+        _write(pair, own_key(pair), issuer, name=common_name(old) or "", hosts=hosts_of(old), now=now, days=days)
+
+
+def given_certificates(directory: str | Path, hosts: Sequence[str], *, now: datetime) -> Certificates:
+    """Check the certificates of server and peer that :func:`issue_certificates` has created.
+
+    Args:
+        hosts: names and IP addresses that they must include.
+
+    Raises:
+        CertificateFileError: a certificate is missing, damaged, expired, from another CA, or lacks a host.
+    """
+    files = Certificates.at(Path(directory))
+    authorities = trusted_authorities(files.ca)
+    for pair in (files.server, files.peer):
+        fault = _fault(pair, authorities, subject_names(hosts), is_peer=pair is files.peer)
+        if not fault and read_certificate(pair).not_valid_after_utc <= now:
+            fault = "it has expired"
+        if fault:
+            options = " ".join(("--ca <directory of the CA>", *(f"--host {host}" for host in hosts)))
+            raise CertificateFileError(
+                f"{pair.certificate} cannot be used: {fault}; create a new one with `tkv certs {directory} "
+                f"{options}`, or put the CA's key beside it"
+            )
+    return files
+
+
+def _issue_missing(
+    files: Certificates, issuers: Sequence[Issuer], hosts: Sequence[str], now: datetime, days: int
+) -> None:
+    """Create what is missing, faulty, not valid yet, or due. A certificate keeps its key, its CA and its hosts."""
+    for name, pair in files.leaves.items():
+        wanted = [] if name == CLIENT_NAME else subject_names((*LOOPBACK, *hosts))
+        try:
+            old = read_certificate(pair)
+        except (OSError, ValueError):
+            _write(pair, own_key(pair), issuers[0], name=name, hosts=wanted, now=now, days=days)
+            continue
+        issuer = next((each for each in issuers if is_signed_by(old, each.certificate)), issuers[0])
+        is_faulty = bool(_fault(pair, [issuer.certificate], wanted, is_peer=name == PEER_NAME))
+        # If the CA is not valid yet either, the clock is probably behind now, and a new certificate would not help.
+        is_from_future = issuer.certificate.not_valid_before_utc <= now < old.not_valid_before_utc
+        if is_faulty or is_from_future or is_due(old, now):
+            kept = hosts_of(old)[:_MAX_KEPT_HOSTS]
+            names = list(dict.fromkeys([*kept, *wanted]))
+            _write(pair, own_key(pair), issuer, name=name, hosts=names, now=now, days=days)
+
+
+def _write(
+    pair: Pair, key: Key, issuer: Issuer, *, name: str, hosts: Sequence[x509.GeneralName], now: datetime, days: int
+) -> None:
+    """Create a certificate for ``key``. After a crash between the two files, the next call creates it again."""
+    certificate = issuer.issue(subject_of(name), key.public_key(), now, days, () if name == CLIENT_NAME else hosts)
+    if not pair.key.exists() or pair.key.read_bytes() != key_pem(key):
+        replace_file(pair.key, key_pem(key))
+    replace_file(pair.certificate, certificate.public_bytes(PEM))
+
+
+def _fault(
+    pair: Pair, authorities: Sequence[x509.Certificate], hosts: Sequence[x509.GeneralName], *, is_peer: bool
+) -> str:
+    """Why the certificate cannot be used, not considering its dates; empty if it can."""
+    try:
+        certificate = read_certificate(pair)
+        if not any(key.public_key() == certificate.public_key() for key in read_keys(pair)):
+            return f"{pair.key.name} is not the key of {pair.certificate.name}"
+        if not any(is_signed_by(certificate, authority) for authority in authorities):
+            return "it is not signed by the CA"
+        listed = hosts_of(certificate)
+    except (OSError, ValueError, TypeError) as error:
+        return str(error)
+    if is_peer and common_name(certificate) != PEER_NAME:
+        return f"other members would refuse it, because its common name is not {PEER_NAME}"
+    unlisted = [str(host.value) for host in hosts if host not in listed]
+    missing = [host for host in unlisted if not is_good_for(certificate, host)]  # a wildcard may cover them
+    return f"it is not valid for {', '.join(missing)}" if missing else ""
