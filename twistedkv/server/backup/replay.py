@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import tempfile
 from collections.abc import Iterator
-from contextlib import ExitStack, closing, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager
 from dataclasses import replace
 from pathlib import Path
 from typing import IO, Any, Final, NamedTuple
@@ -16,10 +16,8 @@ from typing import IO, Any, Final, NamedTuple
 from sqlalchemy import URL
 
 from twistedkv.config.options import Config
-from twistedkv.errors import KVError, MustStopError
-from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
-from twistedkv.pb.raft_pb2 import ConfChange
-from twistedkv.raft.messages import Entry, EntryType, SnapshotMeta
+from twistedkv.errors import MustStopError
+from twistedkv.raft.messages import Entry, SnapshotMeta
 from twistedkv.server.backup.archive import Archive, Piece, folder_of
 from twistedkv.server.backup.changes import read_piece
 from twistedkv.server.backup.place import PART_BYTES, BackupError
@@ -29,24 +27,18 @@ from twistedkv.server.etcdfiles.saved import OnProgress, verify_checksum
 from twistedkv.server.etcdfiles.writer import StateCopy
 from twistedkv.server.persistence.timerecorder import TimeRecorder
 from twistedkv.server.snapshot.load import load_state, open_etcd_file
+from twistedkv.server.snapshot.offline import OfflineApplier
 from twistedkv.server.snapshot.restore import observed
-from twistedkv.slices import Steps, asking, at_once
-from twistedkv.state.apply import META_APPLIED_INDEX, META_APPLIED_TERM, Applier
 from twistedkv.state.cluster.members import Membership
-from twistedkv.state.responses import ApplyResult
 from twistedkv.state.v2.clusternodes import create_nodes
-from twistedkv.state.v2.errors import V2Error
-from twistedkv.state.v2.records import load_store, record_changes, records_of
-from twistedkv.state.v2.requests import decode_entry
+from twistedkv.state.v2.records import load_store, records_of
 from twistedkv.storage.backend import Backend, Bucket
 from twistedkv.storage.encryption.database import encrypted
 from twistedkv.storage.encryption.scratch import temporary_file
-from twistedkv.storage.mvcc.fetching import Query
 from twistedkv.storage.sql.backend import SQLBackend
 from twistedkv.storage.sql.sqlite import SQLite
 
 _CACHE_BYTES: Final = 8 << 20  # of values; few entries read any
-_BATCH_BYTES: Final = 4 << 20
 
 
 class Rebuilt(NamedTuple):
@@ -130,10 +122,12 @@ class _Replay:
 
     def __init__(self, backend: Backend, config: Config, start: Moment, target: Target) -> None:
         loaded = load_state(backend, config)
-        self._backend, self._target, self._applier = backend, target, Applier.of(loaded)
+        self._target = target
         self._time_ms = start.time_ms
-        self._times = TimeRecorder(lambda: self._time_ms / 1000)
-        self._times.begin(loaded.store.revision, loaded.last_second)
+        times = TimeRecorder(lambda: self._time_ms / 1000)
+        times.begin(loaded.store.revision, loaded.last_second)
+        self._offline = OfflineApplier(backend, loaded, times)
+        self._applier = self._offline.applier
         self.is_vague = False
 
     @property
@@ -153,41 +147,13 @@ class _Replay:
             if target.time_ms is not None and abs(time_ms) > target.time_ms:
                 self.is_vague = time_ms < 0
                 return
-            applier.applied_index, applier.applied_term, self._time_ms = entry.index, entry.term, abs(time_ms)
-            with suppress(KVError, V2Error):  # the members have refused it, too
-                self._apply(entry)
-            self._times.record(store.revision, entry.index)
-            if store.batch_bytes + applier.v2.hub.history.fresh_bytes > _BATCH_BYTES:
-                self.flush()
+            self._time_ms = abs(time_ms)
+            self._offline.apply(entry)
         if store.revision != piece.revision:
             raise ValueError(f"it leads to revision {store.revision}, not {piece.revision}; it is from another history")
 
     def flush(self) -> None:
-        applier, store = self._applier, self._applier.store
-        record_changes(applier.v2, store.record)
-        store.record(Bucket.META, META_APPLIED_INDEX, b"%d" % applier.applied_index)
-        store.record(Bucket.META, META_APPLIED_TERM, b"%d" % applier.applied_term)
-        batch = store.take_batch()
-        batch.times = self._times.take()
-        self._backend.write(batch)
-        store.trash.clear()
-        store.index.evict()
-
-    def _apply(self, entry: Entry) -> None:
-        if entry.type is EntryType.CONF_CHANGE:  # it counts in the index of the v2 store
-            with suppress(ValueError):
-                self._applier.apply_conf_change(ConfChange.FromString(entry.data))
-        elif entry.type is EntryType.NORMAL and entry.data:
-            request = decode_entry(entry.data)
-            if not isinstance(request, InternalRaftRequest):
-                self._applier.apply_v2(request)
-            elif not isinstance(steps := self._applier.apply(request), ApplyResult):
-                at_once(asking(steps, self._ask))
-
-    def _ask(self, query: Query) -> Steps[Any]:
-        yield
-        self.flush()
-        return query.run(self._backend)
+        self._offline.flush()
 
 
 def _is_after(piece: Piece, target: Target) -> bool:
