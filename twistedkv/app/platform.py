@@ -114,6 +114,7 @@ class Platform:
         client_tls: ClientContext | None,
         receiver: Receiver,
         observer: PeerObserver | None,
+        accepts_any_member: bool = False,
     ) -> Peers:
         """The connections to the other members, and the port for them; it is not open yet."""
         from twistedkv.protocols.peer.peers import Peers
@@ -131,6 +132,7 @@ class Platform:
             observer=observer,
             wall_s=self.wall_s,
             ignores_hashes=not config.compact_hash_check,
+            accepts_any_member=accepts_any_member,
         )
 
     # --- Raft ----------------------------------------------------------------------------------------

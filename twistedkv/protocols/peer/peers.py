@@ -52,6 +52,7 @@ class Peers:
         client_tls: for https URLs of peers; must offer only ``http/1.1``.
         wall_s: the time of day in seconds since 1970; the reactor's time by default.
         ignores_hashes: tell the other members that this one does not compare the hashes of compactions.
+        accepts_any_member: make each member of the cluster that connects a peer; for one that has lost the list.
     """
 
     def __init__(
@@ -68,9 +69,11 @@ class Peers:
         *,
         wall_s: Callable[[], float] | None = None,
         ignores_hashes: bool = False,
+        accepts_any_member: bool = False,
     ) -> None:
         self.links: dict[int, PeerLink] = {}  # by member id
         self._reactor = reactor
+        self._accepts_any_member = accepts_any_member
         self._context = PeerContext(
             reactor,
             Identity(me, cluster_id, version, tuple(own_urls), ignores_hashes),
@@ -127,7 +130,10 @@ class Peers:
         except ValueError as error:
             _log.warn("{member:x} sent an invalid peer URL: {error}", member=member_id, error=error)
             return
-        self._remotes[member_id] = Pipeline(self._context, member_id, UrlPicker(parsed))
+        if not self._accepts_any_member:
+            self._remotes[member_id] = Pipeline(self._context, member_id, UrlPicker(parsed))
+        elif len(self.links) < MAX_REMOTES:
+            self.set_peer(member_id, urls)
 
     # --- see Transport -----------------------------------------------------------------------------------------------
 

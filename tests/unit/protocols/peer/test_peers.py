@@ -228,6 +228,13 @@ class StreamTests(NetworkCase):
             self.one.add_remote(stranger, ["http://127.0.0.1:9"])
         self.assertEqual(len(self.one._remotes), MAX_REMOTES)
 
+    def test_any_member_is_accepted(self) -> None:
+        """A member that has lost the list of members connects to each one that connects to it."""
+        lost = self.network.add(3, accepts_any_member=True)
+        self.one.set_peer(3, [self.network.url(3)])
+        self.network.run(2)
+        self.assertIsNotNone(lost.active_since(1))
+
     def test_clock_drift_is_seen(self) -> None:
         """Probes detect a peer whose clock is wrong."""
         self.network.add(3, wall_s=lambda: self.network.reactor.seconds() + 100)
