@@ -133,7 +133,14 @@ class HealingTests(ClusterCase):
 
         self.patch(self, "prepare", prepare)
         member = self.fill(*[TwistedkvProcess] * 3)
-        for step in ("it is kept as", "receiving a snapshot", "healing: received", "healed:"):
+        for step in (
+            "examining",
+            "receiving a snapshot",
+            "healing: received",
+            "healing: filling",
+            "kept as",
+            "healed:",
+        ):
             member.stop()
             flip_text(database_of(member), b"value/59;")
             subprocess.run(["sync", "--file-system", database_of(member)], check=True)

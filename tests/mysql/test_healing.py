@@ -4,9 +4,12 @@ from __future__ import annotations
 
 from typing import Any
 
-from tests.mysql.logcase import Place
+from tests.mysql.logcase import DURABLE, Place
+from tests.support.clustercase import QUICK
+from tests.support.mysql import Server, run
 from tests.support.servers.case import ServerCase
-from tests.support.servers.healing import HealingCases
+from tests.support.servers.healing import SHORT_LOG, HealingCases
+from tests.support.servers.processes import TwistedkvProcess
 
 
 class HealingTests(HealingCases, ServerCase):
@@ -19,3 +22,28 @@ class HealingTests(HealingCases, ServerCase):
 
     def execute(self, statement: str) -> list[tuple[Any, ...]]:
         return self.place.execute(statement)
+
+    def test_damaged_files_of_the_server(self) -> None:
+        """The server's own errors for a corrupt page and for a missing file start the healing."""
+        server = Server(DURABLE)
+        self.addCleanup(server.remove)
+        place = Place(server.url)
+        cluster = self.cluster_of(TwistedkvProcess, TwistedkvProcess, options=(*QUICK, *SHORT_LOG))
+        member, other = cluster.members
+        member.options += (f"--storage={place.storage}",)
+        cluster.start()
+        self.write(other, 0)
+        for is_deleted in (False, True):
+            member.stop()
+            run(server.url, "SET GLOBAL innodb_fast_shutdown = 0", "SHUTDOWN")  # else its redo log repairs the file
+            server.process.wait()
+            (file,) = server.directory.glob(f"**/{place.name}/revisions.ibd")
+            if is_deleted:
+                file.unlink()
+            else:
+                file.write_bytes(file.read_bytes().replace(b"value", b"VALUE"))
+            server.start()
+            before = member.log_bytes
+            member.start()
+            self.assertRegex(member.log_since(before), r"(?s)\(error \d+\).*healed")
+            cluster.wait_until_equal()

@@ -24,6 +24,7 @@ from twisted.python.runtime import seconds as wall_clock
 import twistedkv
 from twistedkv.app.data.directory import DataDirectoryError
 from twistedkv.app.freeports import real_ports
+from twistedkv.app.healing.state import Healing
 from twistedkv.app.hints import explain_port
 from twistedkv.app.member.certificates import CertificatesService
 from twistedkv.app.member.directory import DataDirectoryService
@@ -41,11 +42,11 @@ from twistedkv.server.auth.tokens import TokenOptionError
 from twistedkv.server.bootstrap.founding import BootstrapError
 from twistedkv.server.etcdfiles.database import SnapshotDamagedError
 from twistedkv.state.auth.store import ROOT
-from twistedkv.storage.backend import BackendError, DamagedError, DatabaseInUseError, DatabaseUnavailableError
-from twistedkv.storage.mvcc.fetching import RowsGoneError
+from twistedkv.storage.backend import BackendError, DatabaseInUseError, DatabaseUnavailableError
 from twistedkv.storage.wal.base import WALUnavailableError
 from twistedkv.storage.wal.files import WALDamagedError, WALError
 from twistedkv.waiting.deferreds import DeferredGroup
+from twistedkv.waiting.repeatederror import RepeatedError
 
 if TYPE_CHECKING:
     from twistedkv.app.member.ports import ClientPorts
@@ -66,9 +67,7 @@ _EXPECTED = (
     WALError,
 )
 
-_RETRY_S: Final = 1.0  # between a standby's attempts to open the database
-_HEALINGS: Final = 3  # within the following time; after that, the disk is not to be trusted
-_HEALINGS_S: Final = 600.0
+_RETRY_S: Final = 1.0  # between attempts to start, while the database or the disk is not available
 _READY_TIMEOUT_S: Final = 5.0  # how long a call from this process waits for the start
 
 _log = Logger()
@@ -78,19 +77,20 @@ class _Phase(Enum):
     """What a :class:`MemberService` is doing. The value tells a client why its call is refused.
 
     The phases follow each other in this order; WAITING may be skipped. Each can lead to FAILED, or back to STOPPED.
-    A damaged database leads to HEALING, and from there to STARTING.
+    A database that may be damaged, or a disk that fails to read, leads to HEALING,
+    and from there to STARTING.
     """
 
     STOPPED = "it is not running"
     STARTING = "it is still starting"
     WAITING = "it waits as a standby, because another process serves it"
     SERVING = ""
-    HEALING = "its database is damaged"  # while its children stop
+    HEALING = "its database cannot be read"  # while its children stop
     FAILED = "it has failed"  # until the next start
 
 
 OnFailure = Callable[[BaseException], None]
-Assemble = Callable[[OrderedMultiService, Config, Platform, Callable[[], None], OnFailure], Awaitable[None]]
+Assemble = Callable[[OrderedMultiService, Config, Platform, Healing, Callable[[], None], OnFailure], Awaitable[None]]
 
 
 def assemble_member(*arguments: Any, **options: Any) -> Awaitable[None]:
@@ -130,7 +130,8 @@ class MemberService(OrderedMultiService):
         self._ready = DeferredGroup[None]()
         self._waiting = DeferredGroup[None]()
         self._failed = DeferredGroup[BaseException]()
-        self._healed_s: list[float] = []  # when damage was found
+        self._healing = Healing(self._platform.monotonic_s)
+        self._start_error = RepeatedError()
         self._closing = DeferredLock()
         self._scheduled_close: IDelayedCall | None = None  # after a failure
         self._announcement: IDelayedCall | None = None  # that this process waits as a standby
@@ -180,6 +181,7 @@ class MemberService(OrderedMultiService):
         """Start the member in the background. Never raises, or the parent would not start its other services."""
         Service.startService(self)
         self._phase, self._failure = _Phase.STARTING, None
+        self._healing = Healing(self._platform.monotonic_s)
         _log.info("starting twistedkv {version}", version=twistedkv.__version__)
         if getattr(self._reactor, "seconds", None) is wall_clock:
             _log.warn("timers stop if the system clock is set back; call use_monotonic_time(reactor) first")
@@ -209,8 +211,12 @@ class MemberService(OrderedMultiService):
             await self._start()
         except Exception as error:
             if self._phase is _Phase.HEALING:
-                return
-            if self.running or not isinstance(error, CancelledError):  # otherwise, it was stopped while starting
+                return  # it has stopped itself, and is about to start again
+            if self.running and self._phase is not _Phase.FAILED and self._healing.may_pass(error):
+                if self._start_error.is_new(error):
+                    _log.error("cannot start yet, will retry: {reason}", reason=explain(error))
+                self._start_again_after(_RETRY_S)
+            elif self.running or not isinstance(error, CancelledError):  # otherwise, it was stopped while starting
                 self._fail("the member could not start: {reason}", error)
 
     async def _start(self) -> None:
@@ -226,13 +232,17 @@ class MemberService(OrderedMultiService):
             explain_certificates(certificates.config)
         _warn_of_plaintext(self.config)
         self._phase = _Phase.SERVING
+        self._start_error.clear()
         self._ready.fire(None)
 
     async def _start_with_retries(self, certificates: CertificatesService) -> None:
         """Start the remaining children. A standby that cannot take over stops them, and waits again."""
         while True:
             try:
-                return await self._assemble(self, certificates.config, self._platform, self._begin_waiting, self._halt)
+                config = certificates.config
+                return await self._assemble(
+                    self, config, self._platform, self._healing, self._begin_waiting, self._halt
+                )
             except Exception as error:
                 await self.stop_children(after=certificates)
                 if self.config.standby and isinstance(error, DatabaseInUseError):
@@ -250,31 +260,22 @@ class MemberService(OrderedMultiService):
 
     def _halt(self, error: BaseException) -> None:
         """Called when the member must stop itself, possibly while it is starting."""
-        if isinstance(error, RowsGoneError):  # while an entry is applied, no compaction can have deleted them
-            error = DamagedError("the database is damaged: the row of a key is missing")
-        now_s = self._reactor.seconds()
-        self._healed_s = [each for each in self._healed_s if each > now_s - _HEALINGS_S]
-        if isinstance(error, DamagedError) and self.running and len(self._healed_s) < _HEALINGS:
-            from twistedkv.app.data.healing import note_damage  # loads the whole server
+        if self.running and self._phase is not _Phase.FAILED and self._healing.takes_over(error):
+            self._start_again_after(0)
+        else:
+            self._fail("the member stopped itself: {reason}", error)
 
-            try:
-                note_damage(self.config.data_dir, error)
-            except OSError as problem:
-                _log.error("cannot heal the database: {problem}", problem=problem)
-            else:
-                self._healed_s.append(now_s)
-                self._phase = _Phase.HEALING
-                self._scheduled_close = self._reactor.callLater(0, self._closing.run, self._start_again)
-                return
-        self._fail("the member stopped itself: {reason}", error)
+    def _start_again_after(self, delay_s: float) -> None:
+        self._phase = _Phase.HEALING
+        self._scheduled_close = self._reactor.callLater(delay_s, self._closing.run, self._start_again)
 
     async def _start_again(self) -> None:
-        """Stop all children and start new ones, which find the note about the damage."""
+        """Stop all children and start new ones."""
         self._starting.cancel()
         await self._starting
         with suppress(Exception):  # it was logged
             await self.stop_children()
-        if self.running:
+        if self.running and self._phase is _Phase.HEALING:
             self._phase = _Phase.STARTING
             self._starting = Deferred.fromCoroutine(self._try_to_start())
 

@@ -232,6 +232,29 @@ class PagedBackend(Backend, Protocol):
         """Return the number of rows that :meth:`range_at` would return."""
 
 
+class DatabaseFiles(Protocol):
+    """The files of a database that is closed, for healing. All methods block, and may raise OSError."""
+
+    def check_readable(self) -> None:
+        """Read the files from the disk itself, past any cache.
+
+        Raises:
+            UnreadableError: the disk fails in a way that may pass.
+        """
+
+    def set_aside(self, stamp: str) -> str:
+        """Rename the database durably, so that an empty one is opened next. Returns a new name that has ``stamp``."""
+
+    def put_back(self, name: str) -> None:
+        """Delete the database, and durably put one that was set aside in its place."""
+
+    def kept(self) -> list[str]:
+        """The names of the databases that were set aside, the newest first."""
+
+    def url_of(self, name: str) -> str:
+        """The storage URL of a database that was set aside."""
+
+
 class BackendError(Exception):
     """The database failed or rejected a call. The message is one line that names the database and gives the reason."""
 
@@ -251,8 +274,12 @@ class DatabaseUnavailableError(BackendError):
     """The database server cannot be reached, or accepts no connection at the moment."""
 
 
+class UnreadableError(BackendError):
+    """The disk has failed to read the database. That may pass, and says nothing about the data."""
+
+
 class DamagedError(BackendError, MustStopError):
     """The database returned something other than was written to it, or found its own file malformed.
 
-    Repeating the call does not help, and nothing that the database holds can be trusted any more.
+    The member stops using the database, and examines all of it before it believes that the damage is real.
     """

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from typing import NamedTuple
 
-from twistedkv.storage.backend import Backend
+from twistedkv.storage.backend import Backend, DatabaseFiles
 from twistedkv.storage.wal.base import WALLocation
 
 
@@ -22,8 +22,9 @@ class Capabilities(NamedTuple):
     use_password_command: Callable[[str], None] | None = None  # takes --storage-password-command, before any connection
     quick_check: Callable[[], None] = lambda: None  # looks for damage briefly, at a start; may raise DamagedError
     scrub: Callable[[], Iterator[None]] = lambda: iter(())  # reads everything in short steps; may raise DamagedError
-    # Renames the closed database durably by adding the argument to its name, and returns the new name. May be repeated.
-    set_aside: Callable[[str], str] | None = None
+    files: DatabaseFiles | None = None  # lets healing keep a damaged database under another name
+    # Makes a closed database usable again that is too damaged for open() or replace(). It may lose all data.
+    recreate_tables: Callable[[], None] | None = None
 
     @classmethod
     def of(cls, backend: Backend) -> Capabilities:

@@ -7,6 +7,9 @@ from tests.support.encryption import OLD, write_keys
 from tests.support.servers.cluster import until
 from tests.support.servers.processes import TwistedkvProcess
 from twistedkv.pb import rpc_pb2 as pb
+from twistedkv.storage.sql.schema import STATE, metadata
+
+SHORT_LOG = ("--snapshot-count=5", "--snapshot-catchup-entries=2")
 
 
 class HealingCases:
@@ -44,3 +47,38 @@ class HealingCases:
     def test_entries(self) -> None:
         """The same holds if the other member sends its whole log."""
         self.assertIn("received the beginning of the log", self.heal())
+
+    def test_dropped_and_emptied(self) -> None:
+        """Tables are lost while the member runs and while it is stopped. Its log is in the same database."""
+        cluster = self.cluster_of(TwistedkvProcess, TwistedkvProcess, options=(*QUICK, *SHORT_LOG))
+        member, other = cluster.members
+        member.options += (f"--storage={self.url()}", "--log-in-storage")
+        cluster.start()
+        state = [table.name for table in STATE]
+        losses = (
+            ("while it runs", [f"DELETE FROM {table}" for table in state]),
+            ("while it runs", ["DROP TABLE revisions CASCADE"]),
+            ("stopped", ["DROP TABLE schema_version CASCADE"]),
+            ("stopped", [f"DELETE FROM {table}" for table in metadata.tables]),
+            ("stopped", [f"DROP TABLE {table} CASCADE" for table in metadata.tables]),
+        )
+        for number, (when, statements) in enumerate(losses):
+            self.write(other, number)
+            cluster.wait_until_equal()
+            if when == "stopped":
+                member.stop()
+            before = member.log_bytes
+            for statement in statements:
+                self.execute(statement)
+            if when == "stopped":
+                member.start()
+            self.write(other, number, count=1)
+            until("it has healed", lambda before=before: "healed" in member.log_since(before))
+            member.wait_until_ready()
+            cluster.wait_until_equal()
+            self.assertEqual(len(self.execute("SELECT * FROM history WHERE revision = 2")), 1)
+
+    def write(self, member: TwistedkvProcess, number: int, count: int = 20) -> None:
+        client, request = self.client(member), pb.PutRequest(key=b"key/%d" % number, value=b"value")
+        for _ in range(count):
+            until("the value is written", lambda: client.call(request).code == 0)

@@ -8,9 +8,9 @@ from tests.support.clustercase import ClusterCase
 from tests.support.flips import flip_text
 from tests.support.servers.cluster import until
 from tests.support.servers.lifecycle import LifecycleCase
-from tests.support.servers.processes import ServerProcess
+from tests.support.servers.processes import ServerProcess, TwistedkvProcess
 from tests.support.storage.databases import sqlite_at
-from twistedkv.pb.rpc_pb2 import PutRequest
+from twistedkv.pb.rpc_pb2 import PutRequest, RangeRequest
 from twistedkv.storage.contract import EVERYTHING
 
 SHORT_LOG = ("--snapshot-count=5",)
@@ -85,3 +85,20 @@ class ClusterTests(ClusterCase):
     def test_entries(self) -> None:
         """A leader that has all entries sends those. It needs the vote of the damaged member to lead."""
         self.assertIn("received the beginning of the log", self.heal(2))
+
+    def test_deleted_while_running(self) -> None:
+        """The files of a majority are deleted at once, and so are those of a learner and of a replica."""
+        options = (*SHORT_LOG, "--snapshot-catchup-entries=2", "--max-learners=2")
+        cluster = self.quick_cluster(3, *options)
+        cluster.start()
+        losers = [*cluster.members[:2], cluster.join(TwistedkvProcess, learner=True), cluster.join_replica()]
+        client = self.client(cluster.members[2])
+        for number in range(20):
+            client.call(PutRequest(key=b"key/%d" % number, value=b"value/%d" % number))
+        for member in losers:
+            (member.directory / "data" / "twistedkv.db").unlink()
+        for member in losers:
+            until("it has healed", lambda member=member: "healed" in member.log_since())
+            member.wait_until_ready()
+            answer = self.ask(member, RangeRequest(key=b"key/19", serializable=True)).message
+            self.assertEqual(answer.kvs[0].value, b"value/19")

@@ -2,36 +2,40 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from twisted.application.service import Service
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IDelayedCall
 from twisted.logger import Logger
 
-from twistedkv.app.data import healing
-from twistedkv.app.data.fetching import Fetcher
-from twistedkv.app.data.urls import RECORD_NAME, former_storage, recorded_storage, without_password
-from twistedkv.app.data.wal import choose_location, delete_moved_wal, find_wal, missing_wal
+from twistedkv.app.data import checks
+from twistedkv.app.data.founding import check_can_be_alone, founding_from_database
+from twistedkv.app.data.urls import former_storage, recorded_storage
+from twistedkv.app.data.wal import choose_location, delete_moved_wal, find_wal
+from twistedkv.app.healing.examination import Examiner
+from twistedkv.app.healing.fetching import Fetcher
+from twistedkv.app.healing.healer import Healer
+from twistedkv.app.healing.state import Healing
 from twistedkv.app.platform import Platform
-from twistedkv.config.options import ClusterState, Config
+from twistedkv.config.options import Config
 from twistedkv.pb.etcdserver_pb2 import Metadata
 from twistedkv.protocols.tls.layer import ClientContext, ServerContext
-from twistedkv.raft.messages import HardState
 from twistedkv.server.bootstrap.firststart import continue_from_database, create_wal, force_alone, found_or_join
-from twistedkv.server.bootstrap.founding import Founding, force_new_cluster
 from twistedkv.server.builder import MemberStorage
 from twistedkv.server.core.installer import finish_installation
-from twistedkv.server.ids import META_CLUSTER, META_HISTORY, META_MEMBER, new_history
+from twistedkv.server.ids import new_history
 from twistedkv.server.snapshot.load import load_state
 from twistedkv.state.apply import Loaded
-from twistedkv.storage.backend import Backend, BackendError, DamagedError
+from twistedkv.storage.backend import Backend
 from twistedkv.storage.capabilities import Capabilities
 from twistedkv.storage.encryption.database import encrypted, with_keyring
 from twistedkv.storage.encryption.sources import keyring_of
+from twistedkv.storage.keyring import Keyring
 from twistedkv.storage.wal.base import DurableWAL, WALLocation
+from twistedkv.storage.wal.directory import WALDirectory
 from twistedkv.storage.wal.files import Recovered
 
 if TYPE_CHECKING:
@@ -40,6 +44,12 @@ if TYPE_CHECKING:
 _STOP_WAIT_S: Final = 5.0  # how long a stop waits for a database server
 
 _log = Logger()
+
+
+class _OpenWAL(NamedTuple):
+    place: WALLocation  # where it is now
+    wal: DurableWAL
+    recovered: Recovered
 
 
 class StorageService(Service):
@@ -59,6 +69,7 @@ class StorageService(Service):
         self,
         config: Config,
         platform: Platform,
+        healing: Healing,
         server_tls: ServerContext | None,
         client_tls: ClientContext | None,
         preloader: KeyPreloader | None,
@@ -66,9 +77,9 @@ class StorageService(Service):
     ) -> None:
         self.worker, self.wal_worker = platform.new_worker(), platform.new_worker()
         self.remotes = {}
-        self.is_healing = False  # the database replaces a damaged one; see twistedkv.app.data.healing
         self._config = config
         self._platform = platform
+        self._healing = healing
         self._reactor = platform.reactor
         self._server_tls, self._client_tls = server_tls, client_tls
         self._preloader = preloader
@@ -81,7 +92,7 @@ class StorageService(Service):
     def startService(self) -> Deferred[None]:
         """Open both. If there is no WAL, first create a cluster or join one.
 
-        Nothing is written to the WAL until all checks have passed.
+        A damaged database is healed first. Apart from that, nothing is written to the WAL until all checks have passed.
         """
         super().startService()
         self.worker.start()
@@ -113,260 +124,143 @@ class StorageService(Service):
                     self._give_up.cancel()
 
     async def _open(self) -> None:
-        config, preloader = self._config, self._preloader
+        config = self._config
         keyring = await self.worker.run(keyring_of, config)
         backend = encrypted(self._backend, keyring)
-        if config.unsafe_no_fsync and config.log_in_storage:
-            _log.warn("--unsafe-no-fsync has no effect, because the log is in the database")
-        elif config.unsafe_no_fsync:
-            _log.warn("--unsafe-no-fsync: a power cut will lose acknowledged writes and may damage the log")
+        _warn_if_unsafe(config)
         directory = self._platform.wal_directory(config, keyring)
-        with self._while_loading():
-            location = await self.wal_worker.run(choose_location, config, backend, directory)
-            with_keyring(location, keyring)
-            place = await self.wal_worker.run(find_wal, location, directory)
-            if place is not None:
-                # Before the database, because this ends the session of a suspended process, which still locks it.
-                wal, recovered = await self._open_wal(place)
-            # Without this member's log, or with another --storage than before, the data may be somebody else's.
-            is_known = (config.log_in_storage and place is location) or recorded_storage(config.data_dir)
-            is_own = place and is_known and not former_storage(config.data_dir, config.storage)
-            loaded = await self._load(backend, recovered if is_own else None)
-        if loaded is None or (self.is_healing and loaded.applied_meta.index < recovered.snapshot.index):
-            _log.warn("healing: the log does not reach back far enough; waiting for the data from the leader")
-            tls = self._server_tls, self._client_tls
-            fetcher = Fetcher(config, self._reactor, *tls, backend, self.worker, self.wal_worker)
-            recovered = await fetcher.fetch(wal, recovered)
-            await self.worker.run(healing.note_discarded, config.data_dir)
-            self.remotes = fetcher.remotes
-            with self._while_loading():
-                loaded = await self.worker.run(load_state, backend, config)
-            what = f"a snapshot at index {loaded.installed}" if loaded.installed else "the beginning of the log"
-            _log.info("healing: received {what}", what=what)
-        elif self.is_healing:
-            _log.info("healing: filling the database from this member's log")
-        urls = tuple(map(str, config.initial_advertise_peer_urls))
+        location = await self.wal_worker.run(choose_location, config, backend, directory)
+        with_keyring(location, keyring)
+        place = await self.wal_worker.run(find_wal, location, directory)
         if place is None:
-            _check_same_storage(config, location)
-            founding = _without_wal(loaded, urls) if config.force_new_cluster else None
-            if founding is None:
-                _check_new(config, loaded, location)
-            if preloader is None:  # a standby listens already
-                # Before founding, because the next start would ignore new options for the cluster.
-                self._platform.check_ports(config)
-            if founding is None:
-                founding = (await found_or_join(config, self._reactor, self._client_tls))._replace(
-                    history=new_history()
-                )
-            self.remotes = founding.remotes
-            await self.wal_worker.run(create_wal, location, founding, loaded.applied_meta)
-            place = location
-            wal, recovered = await self._open_wal(place)
-        _check_not_forgotten(config, loaded, recovered)
+            loaded = await self._load(backend)
+            log = await self._found(loaded, location)
+        else:
+            # Before the database, because this ends the session of a suspended process, which still locks it.
+            log = await self._open_wal(place)
+            if self._is_own_database(log, location):
+                healer = self._healer(backend, keyring, log)
+                loaded = await healer.load(self._preloader)
+                log = log._replace(recovered=healer.recovered)
+            else:
+                loaded = await self._load(backend)
+        self._check(loaded, log)
+        log = await self._move_wal(log, directory, location)
+        recovered = await self._adapt_wal(loaded, log)
         identity = Metadata.FromString(recovered.metadata)
-        me, cluster = identity.NodeID, identity.ClusterID
-        storage, applied = without_password(config.storage), loaded.applied_meta
-        _check_same_member(loaded, me, cluster, storage)
-        _check_same_history(loaded, identity.History, storage, place)
-        is_installing = recovered.snapshot.index < loaded.installed == applied.index
-        replaces_wal = config.force_new_cluster and applied.index > recovered.last_index and not is_installing
-        if not (is_installing or replaces_wal):
-            _check_continues(loaded, recovered, storage)
-        if config.force_new_cluster:
-            _check_can_be_alone(loaded, recovered, me, urls)
-        if preloader is None:
-            self._platform.check_ports(config)
-        if place is not location:  # the WAL is still on disk, and --log-in-storage is new
-            await self.wal_worker.run(location.create, recovered)
-            await self.wal_worker.run(wal.close)
-            wal, recovered = await self._open_wal(location)
-        await self.wal_worker.run(delete_moved_wal, directory, location, recovered.metadata)
-        if replaces_wal:
-            recovered = await self.wal_worker.run(continue_from_database, wal, recovered, applied)
-        recovered = await self.wal_worker.run(finish_installation, wal, recovered, loaded.installed, applied)
-        if config.force_new_cluster:
-            recovered = await self.wal_worker.run(
-                force_alone, wal, recovered, loaded.membership, applied.index, me, urls
-            )
-        self.contents = MemberStorage(me, cluster, backend, loaded, wal, recovered, identity.History)
+        self.contents = MemberStorage(
+            identity.NodeID, identity.ClusterID, backend, loaded, log.wal, recovered, identity.History
+        )
 
-    async def _load(self, backend: Backend, wal: Recovered | None) -> Loaded | None:
-        """Open and load the database. A damaged one is replaced by an empty one, if ``wal`` belongs to it.
-
-        Returns:
-            None if the damaged data stays until another member has sent the state.
-        """
-        config, preloader, run = self._config, self._preloader, self.worker.run
-        note = await run(healing.read_note, config.data_dir) if wal else None
-        if not note:
-            self.is_healing = note is not None
-            try:
-                await run(backend.open)
-                loaded = await run(load_state, backend, config, await preloader.finish() if preloader else None)
-                if wal and loaded.store.revision > 1 and not loaded.applied_meta.index:
-                    raise DamagedError("the database is damaged: it has keys, but no applied index")
-                return loaded
-            except DamagedError as error:
-                if wal is None:
-                    raise
-                await run(backend.close)
-                await run(healing.note_damage, config.data_dir, error)
-                note = await run(healing.read_note, config.data_dir)
-        elif preloader:
-            await preloader.finish()  # its keys are from the damaged database
-        assert wal is not None
-        self.is_healing = True
-        if not await run(healing.discard, config, self._backend, wal, note or ""):
-            return None
-        await run(backend.open)
-        return await run(load_state, backend, config)
-
-    async def _open_wal(self, location: WALLocation) -> tuple[DurableWAL, Recovered]:
-        wal, recovered = await self.wal_worker.run(location.open)
+    async def _open_wal(self, place: WALLocation) -> _OpenWAL:
+        with self._while_loading():
+            wal, recovered = await self.wal_worker.run(place.open)
         self._wal = wal
-        return wal, recovered
+        return _OpenWAL(place, wal, recovered)
 
+    async def _load(self, backend: Backend) -> Loaded:
+        """Load a database that the member must not heal."""
+        await self.worker.run(backend.open)
+        keys = await self._preloader.finish() if self._preloader else None
+        with self._while_loading():
+            return await self.worker.run(load_state, backend, self._config, keys)
 
-def _without_wal(loaded: Loaded, urls: Sequence[str]) -> Founding | None:
-    """The identity of a member that has lost its WAL, and how the new one begins; None if the database has no data."""
-    meta, applied = loaded.meta, loaded.applied_meta
-    if not applied.index or META_MEMBER not in meta:
-        return None
-    _check_can_be_alone(loaded, Recovered(snapshot=applied), int(meta[META_MEMBER], 16), urls)
-    _log.warn(
-        "there is no log, so changes that were not in the database yet are lost: it is at index {index}",
-        index=applied.index,
-    )
-    state = HardState(applied.term, commit=applied.index)
-    return Founding(int(meta[META_MEMBER], 16), int(meta[META_CLUSTER], 16), (), state, {}, meta.get(META_HISTORY, b""))
+    # --- founding --------------------------------------------------------------------------------------
 
+    async def _found(self, loaded: Loaded, location: WALLocation) -> _OpenWAL:
+        """Create the WAL of a member that has none."""
+        founding = founding_from_database(self._config, loaded, location)
+        self._check_ports()  # before founding, because the next start would ignore new options for the cluster
+        if founding is None:
+            founding = await found_or_join(self._config, self._reactor, self._client_tls)
+            founding = founding._replace(history=new_history())
+        self.remotes = founding.remotes
+        await self.wal_worker.run(create_wal, location, founding, loaded.applied_meta)
+        return await self._open_wal(location)
 
-def _check_can_be_alone(loaded: Loaded, wal: Recovered, me: int, urls: Sequence[str]) -> None:
-    """Try ``--force-new-cluster`` without writing anything.
+    # --- healing ---------------------------------------------------------------------------------------
 
-    Raises:
-        BootstrapError: it would fail.
-    """
-    force_new_cluster(wal.entries, wal.hard_state, wal.snapshot, loaded.membership, loaded.applied_meta.index, me, urls)
+    def _is_own_database(self, log: _OpenWAL, location: WALLocation) -> bool:
+        """Whether the member has run with this ``--storage`` before. Otherwise the data may be somebody else's."""
+        config = self._config
+        if self._healing.was_running:
+            return True
+        has_the_wal = config.log_in_storage and log.place is location
+        is_known = has_the_wal or recorded_storage(config.data_dir) is not None
+        return is_known and former_storage(config.data_dir, config.storage) is None
 
-
-def _check_same_storage(config: Config, location: WALLocation) -> None:
-    """Check that a member without a WAL is not started with another database than the last time.
-
-    If that is the database from before a move, ``--force-new-cluster`` would serve its outdated data.
-
-    Raises:
-        BackendError: the database is another one.
-    """
-    if before := former_storage(config.data_dir, config.storage):
-        raise BackendError(
-            f"this member's data was in {before}, and there is no log in {location}; is --storage, --log-in-storage or "
-            f"--wal-dir missing? To use {without_password(config.storage)} instead, delete "
-            f"{config.data_dir / RECORD_NAME}"
-        )
-
-
-def _check_new(config: Config, loaded: Loaded, location: WALLocation) -> None:
-    """Check that a member without a WAL was never started, or gets its data from a cluster.
-
-    Raises:
-        BackendError: the member was started before.
-    """
-    if loaded.applied_meta.index:
-        raise missing_wal(config, location)
-    before = recorded_storage(config.data_dir)
-    if before and config.initial_cluster_state is not ClusterState.EXISTING:
-        raise BackendError(
-            f"this member's data was in {before}, but that is empty now, and there is no log in {location}. Was it "
-            "deleted, was a restore interrupted, or has PostgreSQL's search_path changed? To begin without data, "
-            f"delete {config.data_dir / RECORD_NAME}"
-        )
-
-
-def _check_not_forgotten(config: Config, loaded: Loaded, recovered: Recovered) -> None:
-    """Check that a member that had its data in another database is not started with an empty or outdated one.
-
-    Otherwise, the member would fill the wrong database from the WAL, or report that the WAL is too short.
-
-    Raises:
-        BackendError: the member was started with another database.
-    """
-    before = former_storage(config.data_dir, config.storage)
-    if before is None or not (recovered.entries or recovered.snapshot.index):
-        return
-    now, applied = without_password(config.storage), loaded.applied_meta.index
-    if applied and applied >= recovered.snapshot.index:  # it was moved, or its server has another name
-        if applied < recovered.hard_state.commit:
-            _log.warn(
-                "this member's data was in {before}; it is in {now} from now on, which gets the later changes from the "
-                "log. If that is not what you want, check --storage",
-                before=before,
-                now=now,
+    def _healer(self, backend: Backend, keyring: Keyring | None, log: _OpenWAL) -> Healer:
+        def new_fetcher(recovered: Recovered) -> Fetcher:
+            return Fetcher(
+                config=self._config,
+                platform=self._platform,
+                server_tls=self._server_tls,
+                client_tls=self._client_tls,
+                worker=self.worker,
+                wal_worker=self.wal_worker,
+                wal=log.wal,
+                recovered=recovered,
+                is_encrypted=keyring is not None,
             )
-        return
-    on_purpose = "copy the data there first"
-    if not recovered.snapshot.index:
-        on_purpose += f", or delete {config.data_dir / RECORD_NAME} to have it filled from the log, which is complete"
-    raise BackendError(
-        f"this member's data was in {before}, but {now} is {'outdated' if applied else 'empty'}; is --storage missing "
-        f"or wrong? To use {now} from now on, {on_purpose}"
-    )
 
-
-def _check_same_member(loaded: Loaded, me: int, cluster: int, storage: str) -> None:
-    """Check that the database and the WAL belong to one member.
-
-    Raises:
-        BackendError: they belong to different members.
-    """
-    owner, theirs = loaded.meta.get(META_MEMBER), loaded.meta.get(META_CLUSTER)
-    if owner is not None and (owner, theirs) != (b"%x" % me, b"%x" % cluster):
-        raise BackendError(f"{storage} belongs to member {owner.decode()} and not to {me:x}, whose log this is")
-
-
-def _check_same_history(loaded: Loaded, history: bytes, storage: str, location: WALLocation) -> None:
-    """Check that the database and the WAL were created together. Otherwise, a replay would corrupt the data.
-
-    Raises:
-        BackendError: one of them is from a restore or a new start.
-    """
-    theirs = loaded.meta.get(META_HISTORY, b"")
-    is_unknown = not theirs and loaded.installed  # an earlier release drops the ID when it installs a snapshot
-    if loaded.applied_meta.index and theirs != history and not is_unknown:
-        raise BackendError(
-            f"{storage} is not the database of this write-ahead log ({location}): one of them comes from a restore or "
-            "a new start, and the other one is from before. Use the --data-dir and --storage that the restore was "
-            "given. If the database's own log is lost, move this log away; the next start says how to continue"
+        examiner = Examiner(
+            config=self._config, worker=self.worker, wal_location=log.place, while_loading=self._while_loading
+        )
+        return Healer(
+            config=self._config,
+            platform=self._platform,
+            healing=self._healing,
+            examiner=examiner,
+            worker=self.worker,
+            wal_worker=self.wal_worker,
+            keyring=keyring,
+            backend=backend,
+            plain=self._backend,
+            wal=log.wal,
+            recovered=log.recovered,
+            new_fetcher=new_fetcher,
         )
 
+    # --- checking, and what follows when all checks have passed ----------------------------------------
 
-def _check_continues(loaded: Loaded, recovered: Recovered, storage: str) -> None:
-    """Check that the WAL continues where the database ends.
+    def _check(self, loaded: Loaded, log: _OpenWAL) -> None:
+        config, recovered = self._config, log.recovered
+        checks.check_not_forgotten(config, loaded.meta, recovered)
+        checks.check_owner(config, loaded.meta, recovered, log.place)
+        checks.check_continues(config, loaded.meta, recovered)
+        if config.force_new_cluster:
+            check_can_be_alone(config, loaded, recovered, Metadata.FromString(recovered.metadata).NodeID)
+        self._check_ports()
 
-    Raises:
-        BackendError: there is a gap between them, or they differ.
-    """
-    applied = loaded.applied_meta.index
-    if applied < recovered.snapshot.index:
-        question = "" if applied else "Is --storage missing or wrong? "
-        raise BackendError(
-            f"{storage} is too old for its write-ahead log: it is at index {applied}, and the log has only what came "
-            f"after {recovered.snapshot.index}. {question}If other members have the data, remove this one from "
-            "the cluster and add it again with an empty database and data directory; otherwise restore a later copy of "
-            "the database"
-        )
-    if applied > recovered.last_index:
-        raise BackendError(
-            f"{storage} is newer than its write-ahead log: it is at index {applied}, the log at "
-            f"{recovered.last_index}. The log is an old copy, or has lost its end. If there is no later copy, replace "
-            "this member or, if it is the only one, start it once with --force-new-cluster to continue from the "
-            "database"
-        )
-    after = applied - recovered.snapshot.index
-    term = recovered.entries[after - 1].term if after else recovered.snapshot.term
-    if applied and term != loaded.applied_meta.term:
-        raise BackendError(
-            f"{storage} is not the database of this write-ahead log: entry {applied} has term "
-            f"{loaded.applied_meta.term} there and {term} in the log, because this member has run with copies of its "
-            "data; use both from one copy"
-        )
+    def _check_ports(self) -> None:
+        if self._preloader is None:  # a standby listens already
+            self._platform.check_ports(self._config)
+
+    async def _move_wal(self, log: _OpenWAL, directory: WALDirectory, location: WALLocation) -> _OpenWAL:
+        """Move a WAL that is still on disk into the database, if ``--log-in-storage`` is new."""
+        if log.place is not location:
+            await self.wal_worker.run(location.create, log.recovered)
+            await self.wal_worker.run(log.wal.close)
+            log = await self._open_wal(location)
+        await self.wal_worker.run(delete_moved_wal, directory, location, log.recovered.metadata)
+        return log
+
+    async def _adapt_wal(self, loaded: Loaded, log: _OpenWAL) -> Recovered:
+        """Make the WAL continue the database, and carry out ``--force-new-cluster``. Returns the WAL's contents."""
+        config, run = self._config, self.wal_worker.run
+        recovered, applied = log.recovered, loaded.applied_meta
+        if config.force_new_cluster and checks.is_ahead(loaded.meta, recovered):
+            recovered = await run(continue_from_database, log.wal, recovered, applied)
+        recovered = await run(finish_installation, log.wal, recovered, loaded.installed, applied)
+        if config.force_new_cluster:
+            me = Metadata.FromString(recovered.metadata).NodeID
+            urls = tuple(map(str, config.initial_advertise_peer_urls))
+            recovered = await run(force_alone, log.wal, recovered, loaded.membership, applied.index, me, urls)
+        return recovered
+
+
+def _warn_if_unsafe(config: Config) -> None:
+    if config.unsafe_no_fsync and config.log_in_storage:
+        _log.warn("--unsafe-no-fsync has no effect, because the log is in the database")
+    elif config.unsafe_no_fsync:
+        _log.warn("--unsafe-no-fsync: a power cut will lose acknowledged writes and may damage the log")

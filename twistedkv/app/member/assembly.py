@@ -16,10 +16,10 @@ from twisted.logger import Logger
 
 from twistedkv.api.audit import Audit
 from twistedkv.api.v2.stats import V2Stats
-from twistedkv.app.data import healing
 from twistedkv.app.data.lastindex import LastIndex
 from twistedkv.app.data.opening import StorageService
 from twistedkv.app.data.urls import record_storage, recorded_since_s
+from twistedkv.app.healing.state import Healing
 from twistedkv.app.member.api import ClientPortsService
 from twistedkv.app.member.auditfile import AuditLogService
 from twistedkv.app.member.certificates import share_authority
@@ -56,6 +56,7 @@ async def start_member(
     tree: OrderedMultiService,
     config: Config,
     platform: Platform,
+    healing: Healing,
     on_waiting: Callable[[], None],
     on_failure: Callable[[BaseException], None],
     while_loading: Callable[[], AbstractContextManager[None]] = nullcontext,
@@ -98,7 +99,7 @@ async def start_member(
             context.current()
 
     # Open the database and the WAL, and build the member from their contents.
-    storage = StorageService(config, platform, peer_server_tls, peer_client_tls, preloader, while_loading)
+    storage = StorageService(config, platform, healing, peer_server_tls, peer_client_tls, preloader, while_loading)
     tree.add("storage", storage)
     await tree.start_children()
     contents = storage.contents
@@ -150,10 +151,7 @@ async def start_member(
     tree.add("tasks", tasks := BackgroundTasks(member))
     await tree.start_children()
     await tasks.become_ready()
-    if storage.is_healing:
-        await member.state.database.make_durable()
-        await storage.worker.run(healing.finish, config.data_dir)
-        _log.warn("healed: the database is complete again, at revision {revision}", revision=applier.store.revision)
+    healing.caught_up(applier.store.revision)
     ports.on_client.append(keeper.saw)
     tree.add("certificate-register", keeper)
     await tree.start_children()

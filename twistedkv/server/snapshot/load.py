@@ -28,7 +28,7 @@ from twistedkv.state.cluster.members import Membership
 from twistedkv.state.cluster.register import Register
 from twistedkv.state.lease import Lessor, load_leases, min_ttl_s
 from twistedkv.state.v2.records import META_DIRECTORY_INDEX, load_or_create
-from twistedkv.storage.backend import Backend, BackendError, Batch, Bucket, DamagedError, TimedBackend
+from twistedkv.storage.backend import Backend, Batch, Bucket, DamagedError, TimedBackend
 from twistedkv.storage.capabilities import Capabilities
 from twistedkv.storage.encryption.database import needed_keys
 from twistedkv.storage.encryption.scratch import ScratchFile, open_content
@@ -43,7 +43,8 @@ def load_state(backend: Backend, config: Config, keys: Store | None = None) -> L
         keys: those in the database, if they are loaded already.
 
     Raises:
-        BackendError: the database cannot be read, or its v2 store is damaged.
+        BackendError: the database cannot be read.
+        DamagedError: it is damaged.
         NewerClusterError: a later release of twistedkv has written it.
     """
     needed_keys(backend.records(Bucket.META), None)  # a backend that has the keys hides their record
@@ -68,7 +69,7 @@ def load_state(backend: Backend, config: Config, keys: Store | None = None) -> L
         directory = load_or_create(nodes, events, meta.get(META_DIRECTORY_INDEX), membership, version)
         register = Register(cluster)
     except (ValueError, DecodeError) as error:
-        raise BackendError(f"the database is damaged: {error}") from error
+        raise DamagedError(f"the database is damaged: {error}") from error
     return Loaded(
         store,
         lessor,

@@ -52,7 +52,7 @@ _ROW: Final = struct.Struct(">xQQQq")  # with the key, the place of a row; that 
 # What has no values. A backend's other attributes are hidden, so that a new fast path cannot return ciphertext.
 _PASSED: Final = (
     *("close", "sync", "compact", "size", "defragment", "keys_at", "count_at", "last_indexed"),
-    *("last_time", "times", "first_after", "scan_times", "is_remote", "interrupt", "scrub", "quick_check", "set_aside"),
+    *("last_time", "times", "first_after", "scan_times", "is_remote", "interrupt", "scrub", "quick_check", "files"),
 )
 
 

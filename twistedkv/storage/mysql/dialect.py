@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import errno
+import re
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import replace
@@ -24,7 +26,7 @@ from twistedkv.storage.mysql import advice
 from twistedkv.storage.mysql.url import MySQLURL
 from twistedkv.storage.mysql.views import MySQLExpressions
 from twistedkv.storage.sql.dialect import IN_USE, Dialect, constant
-from twistedkv.storage.sql.schema import HEAD_BYTES, STATE, key_revisions, log_metadata, metadata
+from twistedkv.storage.sql.schema import HEAD_BYTES, STATE, key_revisions, log_metadata, metadata, view_queries
 
 if TYPE_CHECKING:
     from twistedkv.storage.mysql.driver import Session
@@ -39,6 +41,24 @@ STATE_SILENCE_S = 10  # after which the server ends the session of a running mem
 PATIENT_S = 86_400  # the same for all other sessions
 MEASURE_BYTES = 1 << 20  # the size is measured again after statements of this length, or of 2 % of the size
 FRAGMENT_BYTES = 1 << 20  # Galera sends a snapshot to the other nodes in such parts, because transactions are limited
+
+# The numbers are the same in MySQL and MariaDB, unless noted; MariaDB's perror prints their names and texts.
+DAMAGE = {
+    1033: "ER_NOT_FORM_FILE",
+    1034: "ER_NOT_KEYFILE",
+    1146: "ER_NO_SUCH_TABLE",
+    1194: "ER_CRASHED_ON_USAGE",
+    1195: "ER_CRASHED_ON_REPAIR",
+    1712: "ER_INDEX_CORRUPT",
+    1812: "ER_TABLESPACE_MISSING",
+    1814: "ER_TABLESPACE_DISCARDED",
+    1817: "ER_INNODB_INDEX_CORRUPT",
+    1877: "ER_TABLE_CORRUPT",
+    1932: "ER_NO_SUCH_TABLE_IN_ENGINE",  # only in MariaDB
+}
+READ_ERROR = 1024  # ER_ERROR_ON_READ
+ENGINE_ERROR = 1030  # ER_GET_ERRNO; its text has a number of the engine or the system, which may be a full disk
+ENGINE_DAMAGE = (126, 127, 180, 194)  # a corrupt index, a corrupt file, a corrupt index in InnoDB, a missing tablespace
 
 _SESSION = (
     "SET SESSION sql_mode = 'STRICT_ALL_TABLES,NO_ENGINE_SUBSTITUTION', sql_safe_updates = 0, sql_big_selects = 1,"
@@ -265,6 +285,22 @@ class MySQL(Dialect):
         stored = func.if_(func.length(key) <= constant(HEAD_BYTES), key, hashed)
         return func.left(stored, constant(HEAD_BYTES + 32), type_=LargeBinary)  # no BLOB, which is grouped on disk
 
+    def drop_if_damaged(self, connection: Connection, tables: Sequence[Table]) -> None:
+        # DELETE has to read the rows, and only reading all of them would tell which table is corrupt. Views and grants
+        # outlast a table. The record of the views stays if it can, because the member replaces no view without it.
+        for table in tables:
+            if table is not view_queries or not self._can_be_read(connection, table):
+                connection.exec_driver_sql(f"DROP TABLE IF EXISTS {table.name}")
+
+    def _can_be_read(self, connection: Connection, table: Table) -> bool:
+        try:
+            connection.execute(table.select()).all()
+        except DBAPIError as error:
+            if not self.is_damage(error.orig):
+                raise
+            return False
+        return True
+
     @contextmanager
     def replacing(self, connection: Connection) -> Iterator[None]:
         # The new rows come from a file, which may be slow to read.
@@ -321,6 +357,12 @@ class MySQL(Dialect):
         number = advice.number_of(error.orig if isinstance(error, DBAPIError) else error)
         return number in advice.OUTAGES or isinstance(error, InterfaceError)
 
+    def is_damage(self, cause: BaseException | None) -> bool:
+        return advice.number_of(cause) in DAMAGE or _engine_error(cause) in ENGINE_DAMAGE
+
+    def is_read_error(self, cause: BaseException | None) -> bool:
+        return advice.number_of(cause) == READ_ERROR or _engine_error(cause) == errno.EIO
+
     def _reason(self, cause: BaseException) -> str:
         if not (number := advice.number_of(cause)):
             return super()._reason(cause)
@@ -328,3 +370,11 @@ class MySQL(Dialect):
         names = {"user": f"'{self.location.user}'", "database": f"`{self.location.database}`"}
         text = advice.advice_for(number, reason).format(**names)
         return f"{reason} (error {number}){text and '; '}{text}"
+
+
+def _engine_error(cause: BaseException | None) -> int:
+    """The number in an error such as "Got error 126 from storage engine"; 0 for other errors."""
+    if cause is None or advice.number_of(cause) != ENGINE_ERROR:
+        return 0
+    found = re.search(r"-?\d+", str(cause.args[-1]))
+    return int(found[0]) if found else 0

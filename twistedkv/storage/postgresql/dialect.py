@@ -40,7 +40,14 @@ from sqlalchemy.dialects.postgresql import dialect
 from sqlalchemy.exc import DBAPIError, OperationalError, SQLAlchemyError
 from twisted.logger import Logger
 
-from twistedkv.storage.backend import BackendError, DatabaseInUseError, DatabaseUnavailableError, RevisionRow, Size
+from twistedkv.storage.backend import (
+    BackendError,
+    DamagedError,
+    DatabaseInUseError,
+    DatabaseUnavailableError,
+    RevisionRow,
+    Size,
+)
 from twistedkv.storage.checksums import with_checksums
 from twistedkv.storage.postgresql.copies import allow_copies
 from twistedkv.storage.postgresql.locks import ADVISORY_LOCK, keys_of
@@ -62,7 +69,9 @@ TABLE_WAIT_S = 5.0  # for a table that another session has locked
 # after deadlock_timeout, by default one second.
 WHOLE_TABLE_WAIT_S = 2.5
 STATE_SILENCE_S = 10  # see _END_IF_SILENT
-LOCK_NOT_AVAILABLE = "55P03"  # SQLSTATE
+LOCK_NOT_AVAILABLE = "55P03"  # SQLSTATE, as are the next two
+DAMAGE = ("XX001", "XX002", "42P01")  # data_corrupted, index_corrupted, undefined_table
+IO_ERROR = "58030"
 MIN_ROWS_TO_COPY = 10  # from this number on, COPY is faster than INSERT; with 1,000 rows three times as fast
 COPIED_BYTES = 1 << 20  # are joined and sent at a time
 ROWS_PER_FETCH = 256  # the driver keeps the interpreter lock while it converts them
@@ -433,6 +442,8 @@ class PostgreSQL(SeekingDialect):
             "SELECT sum(pg_total_relation_size(to_regclass(name)))::bigint FROM unnest(%s::text[]) AS name",
             ([table.name for table in metadata.sorted_tables],),
         ).scalar_one()
+        if total is None:
+            raise DamagedError(f"{self.display_url}: the tables of this member are gone")
         return int(total)
 
     def size(self, connection: Connection) -> Size:
@@ -481,6 +492,12 @@ class PostgreSQL(SeekingDialect):
             raise BackendError(f"{self.display_url}: cannot defragment table {table}: {session.warning}")
         self._to_defragment.pop()
         return not self._to_defragment
+
+    def is_damage(self, cause: BaseException | None) -> bool:
+        return getattr(cause, "sqlstate", None) in DAMAGE
+
+    def is_read_error(self, cause: BaseException | None) -> bool:
+        return getattr(cause, "sqlstate", None) == IO_ERROR
 
     def _reason(self, cause: BaseException) -> str:
         if _is_lock_timeout(cause):

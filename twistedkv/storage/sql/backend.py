@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
-from functools import cache, cached_property
+from functools import cache, cached_property, partial
 from itertools import chain, starmap
 from operator import attrgetter, itemgetter
 from typing import Any
@@ -56,6 +56,7 @@ from twistedkv.storage.paging import PAGE_BYTES, KeyColumns, Page, Visit
 from twistedkv.storage.previous import PreviousRow
 from twistedkv.storage.sql.checks.records import SUMS, read_records, read_sums, sum_of, sums_record
 from twistedkv.storage.sql.checks.rows import Gaps, add_checksums, check_entries, check_exist, check_previous, unchecked
+from twistedkv.storage.sql.checks.tables import recreate_tables
 from twistedkv.storage.sql.commits import MARK, Commits, DatabaseChangedError
 from twistedkv.storage.sql.compaction import Compaction
 from twistedkv.storage.sql.dialect import NO_LIMIT, Dialect, SeekingDialect, disconnect
@@ -108,7 +109,8 @@ class SQLBackend:
         self.takes_lazy_batches = True
         self.wal_location = wal_location
         self.use_password_command = dialect.use_password_command if dialect.is_remote else None
-        self.set_aside = getattr(dialect, "set_aside", None)
+        self.files = dialect.files
+        self.recreate_tables = partial(recreate_tables, dialect) if dialect.is_remote else None
         self._dialect = dialect
         self._gaps = Gaps(lambda: self.records(Bucket.META))
         self._seeking = dialect if isinstance(dialect, SeekingDialect) else None

@@ -19,7 +19,7 @@ from sqlalchemy import Connection, delete, insert, select, update
 
 from twistedkv.errors import MustStopError
 from twistedkv.slices import in_slices
-from twistedkv.storage.backend import Batch, Bucket
+from twistedkv.storage.backend import Batch, Bucket, DamagedError
 from twistedkv.storage.sql.schema import buckets
 
 MARK = b"session"  # the key in Bucket.META; the value is the name of the process, a space, and a number
@@ -39,6 +39,13 @@ class DatabaseChangedError(MustStopError):
             "which is possible through a connection pooler in transaction mode. Restart this member: it writes the "
             "missing changes again"
         )
+
+
+class DatabaseEmptiedError(DatabaseChangedError, DamagedError):
+    """There is no mark at all. No member has done that, so the tables were emptied or dropped."""
+
+    def __init__(self, database: str) -> None:
+        DamagedError.__init__(self, f"{database} was emptied while the member was using it")
 
 
 class _Kept(NamedTuple):
@@ -117,7 +124,7 @@ class Commits:
         process, _, digits = found.partition(b" ")
         if process != self._process.encode():
             if self._number:
-                raise DatabaseChangedError(self._database)
+                raise (DatabaseChangedError if found else DatabaseEmptiedError)(self._database)
             return []  # this process has not written yet
         number = int(digits)
         if number > self._number:  # the answer to the last commit was lost, but not the commit
@@ -147,4 +154,5 @@ class Commits:
     def _move_mark(self, connection: Connection, before: int, after: int) -> None:
         found = update(_meta).where(_meta.c.key == MARK, _meta.c.value == self._mark(before))
         if connection.execute(found.values(value=self._mark(after))).rowcount != 1:
-            raise DatabaseChangedError(self._database)
+            has_mark = connection.execute(select(_meta.c.key).where(_meta.c.key == MARK)).first()
+            raise (DatabaseChangedError if has_mark else DatabaseEmptiedError)(self._database)

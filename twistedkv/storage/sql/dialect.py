@@ -36,7 +36,15 @@ from sqlalchemy import (
 from sqlalchemy.exc import DBAPIError, OperationalError, SQLAlchemyError
 from sqlalchemy.types import TypeEngine
 
-from twistedkv.storage.backend import BackendError, DamagedError, DatabaseUnavailableError, RevisionRow, Size
+from twistedkv.storage.backend import (
+    BackendError,
+    DamagedError,
+    DatabaseFiles,
+    DatabaseUnavailableError,
+    RevisionRow,
+    Size,
+    UnreadableError,
+)
 from twistedkv.storage.keyring import Keyring
 from twistedkv.storage.sql.passwords import run_password_command
 from twistedkv.storage.sql.views.expressions import Expressions
@@ -135,6 +143,7 @@ class Dialect(ABC):
     max_key_bytes = 1 << 30  # of a record; longer ones cannot be in an index
     head_bytes: int | None = None  # how much of a key the index of key_revisions has; None for all of it
     views: Expressions | None = Expressions()  # None for a database without views
+    files: DatabaseFiles | None = None  # if the member itself has the files of the database
 
     @abstractmethod
     def on_connect(self, connection: Any) -> None:
@@ -242,6 +251,9 @@ class Dialect(ABC):
         for table in tables:
             connection.execute(delete(table))
 
+    def drop_if_damaged(self, connection: Connection, tables: Sequence[Table]) -> None:  # noqa: B027
+        """Drop those of ``tables`` that may be too damaged for :meth:`empty`. The caller creates them again."""
+
     def replacing(self, connection: Connection) -> AbstractContextManager[None]:
         """Surrounds the transaction that replaces all data, which may be huge and slow."""
         return nullcontext()
@@ -272,13 +284,20 @@ class Dialect(ABC):
         return self.is_remote and isinstance(error, OperationalError)
 
     def is_damage(self, cause: BaseException | None) -> bool:
-        """Whether this error of the driver says that the stored data is damaged."""
-        return getattr(cause, "sqlstate", None) in ("XX001", "XX002")  # data_corrupted, index_corrupted
+        """Whether this error of the driver says that the stored data is damaged, or that a table is gone."""
+        return False
+
+    def is_read_error(self, cause: BaseException | None) -> bool:
+        """Whether this error of the driver says that the disk has failed to read."""
+        return False
 
     def failure(self, error: Exception) -> BackendError:
         """Convert an error of the driver."""
-        if self.is_damage(error.orig if isinstance(error, DBAPIError) else error):
+        cause = error.orig if isinstance(error, DBAPIError) else error
+        if self.is_damage(cause):
             return DamagedError(self.explain(error))
+        if self.is_read_error(cause):
+            return UnreadableError(self.explain(error))
         return (DatabaseUnavailableError if self.is_outage(error) else BackendError)(self.explain(error))
 
     def explain(self, error: Exception) -> str:

@@ -371,7 +371,7 @@ def bring_up_to_date(
         connection.execute(insert(schema_version).values(version=version))
     found: int | None = connection.execute(select(schema_version.c.version)).scalar()
     if found is None:
-        raise BackendError(
+        raise DamagedError(
             f"{_display_url(connection)}: the copy is incomplete, because table schema_version is empty; restore it "
             "again"
         )
@@ -397,6 +397,8 @@ def has_columns(connection: Connection, name: str, columns: Iterable[str]) -> bo
 def _name_in_use(connection: Connection, name: str) -> BackendError:
     # In a member's own file, a damaged name of one of these tables or their columns looks the same.
     may_be_damage = name in (revisions.name, schema_version.name) and not dialect_of(connection).is_remote
+    if name in metadata.tables and has_columns(connection, name, columns_of(metadata.tables[name])):
+        may_be_damage |= name != schema_version.name  # the table is a member's, and the others were dropped
     return (DamagedError if may_be_damage else BackendError)(
         f"{_display_url(connection)}: another program has a table or view with the name {name}; give the member a "
         "database of its own, or, if this is a copy of a member's database, restore it again with all tables"

@@ -38,8 +38,16 @@ from sqlalchemy.exc import DatabaseError, OperationalError, SQLAlchemyError
 from sqlalchemy.types import TypeEngine
 from twisted.logger import Logger
 
-from twistedkv.privatefiles import keep_private, opener, sync_directory
-from twistedkv.storage.backend import BackendError, DamagedError, DatabaseInUseError, Size, SyncFailedError
+from twistedkv.privatefiles import keep_private, opener
+from twistedkv.storage.backend import (
+    BackendError,
+    DamagedError,
+    DatabaseInUseError,
+    Size,
+    SyncFailedError,
+    UnreadableError,
+)
+from twistedkv.storage.sql.checks.files import SQLiteFiles
 from twistedkv.storage.sql.dialect import IN_USE, Query, SeekingDialect, constant
 from twistedkv.storage.sql.schema import DELETED, key_revisions, revisions
 from twistedkv.storage.sql.views.sqlite import SQLiteExpressions
@@ -53,6 +61,8 @@ BUSY_TIMEOUT_S = 5.0  # how long to wait for another program's write
 READ_LOCKS = range(123, 128)  # bytes of the -shm file; https://www.sqlite.org/walformat.html#locks
 INDEX_HEADER_BYTES = 96  # of the -shm file; https://www.sqlite.org/walformat.html#the_wal_index_header
 FAILED_SYNCS = (sqlite3.SQLITE_IOERR_FSYNC, sqlite3.SQLITE_IOERR_DIR_FSYNC)
+# Within a statement, SQLite reports EIO as SQLITE_CORRUPT instead; SQLiteFiles.check_readable() tells them apart.
+FAILED_READS = (sqlite3.SQLITE_IOERR_READ, sqlite3.SQLITE_IOERR_FSTAT, sqlite3.SQLITE_IOERR | 33 << 8)  # CORRUPTFS
 INCREMENTAL = 2  # the auto_vacuum mode that releases free pages on request
 DAMAGE_SHOWN = 5  # lines of damage()
 PAGES_MOVED = 1000  # per call of defragment(); takes about 20 ms
@@ -98,6 +108,7 @@ class SQLite(SeekingDialect):
     hole, as after a power failure. SQLite ignores errors in its automatic checkpoints, so this class makes them itself.
     """
 
+    files: SQLiteFiles
     paramstyle = "qmark"
     views = SQLiteExpressions()
     connect_args = {"timeout": BUSY_TIMEOUT_S}
@@ -105,6 +116,7 @@ class SQLite(SeekingDialect):
     def __init__(self, url: URL) -> None:
         super().__init__(url)
         self._path = os.path.realpath(url.database or "")  # SQLite also resolves links to name its other files
+        self.files = SQLiteFiles(self._path, self._lock)
         self._shared = True  # whether other programs can read the database
         self._warned_bytes = 0  # size of the -wal file in the last warning
         self._sync_failed = False
@@ -119,6 +131,7 @@ class SQLite(SeekingDialect):
         _check_library()
         lock = self._lock()  # must come first: opening and closing the database could release the owner's locks
         try:
+            self.files.finish_move()
             self._check_content()
             drop_cache(Path(f"{self._path}-wal"))
         except BaseException:
@@ -133,6 +146,8 @@ class SQLite(SeekingDialect):
             pass  # SQLite creates its other files with the same mode, and reports any error itself
         for ending in ("", "-lock", "-wal", "-shm", "-journal"):
             keep_private(Path(f"{self._path}{ending}"))
+        self.files.forget()
+        self.files.remember()
         self._sync_failed = False
         engine = super().engine()
         event.listen(engine, "handle_error", self._on_error)
@@ -273,6 +288,7 @@ class SQLite(SeekingDialect):
         return int(page_bytes * pages)
 
     def size(self, connection: Connection) -> Size:
+        self.files.check_unchanged()  # a running member asks every second
         wal_bytes = self._wal_bytes()
         if wal_bytes > WAL_LIMIT_BYTES:
             with self._outside_transaction(connection):
@@ -332,17 +348,8 @@ class SQLite(SeekingDialect):
             or (any(text in str(cause) for text in DAMAGE) and not str(cause).startswith("error in"))  # a user's view
         )
 
-    def set_aside(self, suffix: str) -> str:
-        """See :class:`~twistedkv.storage.capabilities.Capabilities`."""
-        kept, lock = f"{self._path}.{suffix}", self._lock()
-        try:
-            for ending in ("-wal", "-shm", "-journal", ""):
-                with suppress(FileNotFoundError):
-                    os.rename(self._path + ending, kept + ending)
-            sync_directory(Path(kept).parent)
-        finally:
-            os.close(lock)
-        return kept
+    def is_read_error(self, cause: BaseException | None) -> bool:
+        return getattr(cause, "sqlite_errorcode", 0) in FAILED_READS
 
     def _stop_reason(self) -> SyncFailedError:
         return SyncFailedError(f"{self.display_url}: the disk has failed a sync; {CHECK_THE_DISK}")
@@ -409,6 +416,7 @@ class SQLite(SeekingDialect):
 
     def _checkpoint(self, connection: Connection, mode: str) -> bool:
         """Copy the -wal file's pages to the database file. Returns False if a reader or a full disk prevented some."""
+        self.files.check_unchanged()  # the member would shorten its log, although the data has not reached the file
         connection.exec_driver_sql("PRAGMA busy_timeout = 0")  # do not wait for readers
         try:
             busy, _, _ = connection.exec_driver_sql(f"PRAGMA wal_checkpoint({mode})").one()
@@ -418,6 +426,7 @@ class SQLite(SeekingDialect):
             busy = True
         finally:
             connection.exec_driver_sql(f"PRAGMA busy_timeout = {BUSY_TIMEOUT_S * 1000:.0f}")
+            self.files.remember()  # only a checkpoint changes the length of the main file
         return not busy
 
     def _lock(self) -> int:
@@ -443,6 +452,8 @@ class SQLite(SeekingDialect):
         except FileNotFoundError:
             return  # it will be created
         except OSError as error:
+            if error.errno == errno.EIO:
+                raise UnreadableError(f"{self.display_url}: {error.strerror}; {CHECK_THE_DISK}") from error
             raise BackendError(f"{self.display_url}: {error.strerror}; {NOT_WRITABLE}") from error
         if begin.strip(b"\0") and begin != MAGIC:  # a crash may have left zeros, which SQLite repairs
             raise DamagedError(f"{self.display_url}: this file is not a database; {NOT_A_DATABASE}")

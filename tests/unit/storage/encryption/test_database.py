@@ -116,7 +116,7 @@ class EncryptedTests(SynchronousTestCase):
     def test_capabilities(self) -> None:
         """The wrapper has those of its backend, except two that it cannot pass on."""
         hidden = [name for name in Capabilities._fields if not hasattr(self.open(OLD), name)]
-        self.assertEqual(hidden, ["takes_lazy_batches", "use_password_command"])
+        self.assertEqual(hidden, ["takes_lazy_batches", "use_password_command", "recreate_tables"])
 
     def test_missing_keys(self) -> None:
         """A start and a check name the key that they lack, also the former one during a change."""

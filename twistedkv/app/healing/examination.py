@@ -1,0 +1,154 @@
+"""Reads a whole database, to find out whether the member can run with it. Changes none of its data."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import AbstractContextManager
+from dataclasses import dataclass
+from enum import Enum
+from typing import TYPE_CHECKING, Final
+
+from twistedkv.app.data import checks
+from twistedkv.config.options import Config
+from twistedkv.errors import MustStopError
+from twistedkv.server.persistence.worker import StorageWorker
+from twistedkv.server.snapshot.load import load_state
+from twistedkv.state.apply import META_APPLIED_INDEX, Loaded
+from twistedkv.storage.backend import (
+    MAX_MAIN,
+    Backend,
+    BackendError,
+    Bucket,
+    DamagedError,
+    DatabaseInUseError,
+    UnreadableError,
+    last_of,
+)
+from twistedkv.storage.capabilities import Capabilities
+from twistedkv.storage.keyring import MissingKeyError
+from twistedkv.storage.paging import scan_page
+from twistedkv.storage.wal.base import WALLocation
+from twistedkv.storage.wal.format import Recovered
+
+if TYPE_CHECKING:
+    from twistedkv.app.data.preloader import KeyPreloader
+
+_ROWS_PER_STEP: Final = 1_000
+# The operator has to decide about these: replacing the database could destroy what belongs to somebody else.
+REFUSALS: Final = (checks.MismatchError, MissingKeyError, DatabaseInUseError, MustStopError)
+
+
+class Verdict(Enum):
+    """The outcome of one examination."""
+
+    SOUND = "sound"
+    DAMAGED = "damaged"  # it returns something other than was written
+    LOST = "lost"  # it is empty, or ends before the log begins
+    UNREADABLE = "unreadable"  # the disk fails to read it, which says nothing about its content
+    UNAVAILABLE = "unavailable"  # any other error, such as an outage of its server
+
+
+@dataclass(frozen=True, slots=True)
+class Finding:
+    """A verdict, with the state if it is SOUND, and otherwise with the error."""
+
+    verdict: Verdict
+    loaded: Loaded | None = None
+    error: BackendError | None = None
+
+    @property
+    def reason(self) -> str:
+        """The error in one line."""
+        return without_advice(str(self.error))
+
+
+def without_advice(message: str) -> str:
+    """An error of the storage without its advice, which is meant for a database that does not heal."""
+    reason, _, _ = message.partition("; ")
+    return reason
+
+
+@dataclass(kw_only=True, eq=False)
+class Examiner:
+    """Examines databases. Each must be closed before, and is left open only if it is sound.
+
+    Args:
+        while_loading: returns a context manager that is active while all keys are loaded.
+    """
+
+    config: Config
+    worker: StorageWorker
+    wal_location: WALLocation
+    while_loading: Callable[[], AbstractContextManager[None]]
+
+    async def load(self, backend: Backend, wal: Recovered, preloader: KeyPreloader | None) -> Finding:
+        """Like :meth:`examine`, but read only what every start reads."""
+        return await self._judge(backend, self._load(backend, wal, preloader))
+
+    async def examine(self, backend: Backend, wal: Recovered) -> Finding:
+        """Open the database, load the state, and read everything else.
+
+        Raises:
+            BackendError, MustStopError: one of :data:`REFUSALS`.
+        """
+        return await self._judge(backend, self._read_all(backend, wal))
+
+    async def _judge(self, backend: Backend, reading: Awaitable[Loaded]) -> Finding:
+        try:
+            return Finding(Verdict.SOUND, loaded=await reading)
+        except BackendError as error:
+            await self.worker.run(backend.close)
+            if isinstance(error, DamagedError):
+                return await self._damaged_or_unreadable(backend, error)
+            if isinstance(error, checks.TooOldError):
+                return Finding(Verdict.LOST, error=error)
+            if isinstance(error, REFUSALS):
+                raise
+            if isinstance(error, UnreadableError):
+                return Finding(Verdict.UNREADABLE, error=error)
+            return Finding(Verdict.UNAVAILABLE, error=error)
+
+    async def _damaged_or_unreadable(self, backend: Backend, error: DamagedError) -> Finding:
+        """SQLite reports a failed read as corruption, so ask the disk itself."""
+        files = Capabilities.of(backend).files
+        if files is not None:
+            try:
+                await self.worker.run(files.check_readable)
+            except UnreadableError as unreadable:
+                return Finding(Verdict.UNREADABLE, error=unreadable)
+        return Finding(Verdict.DAMAGED, error=error)
+
+    async def _load(self, backend: Backend, wal: Recovered, preloader: KeyPreloader | None) -> Loaded:
+        await self.worker.run(backend.open)
+        # First, so that a database of somebody else is refused even if it is damaged.
+        meta = await self.worker.run(backend.records, Bucket.META)
+        checks.check_owner(self.config, meta, wal, self.wal_location)
+        if not int(meta.get(META_APPLIED_INDEX, b"0")) and await self.worker.run(_has_rows, backend):
+            raise DamagedError("the database is damaged: it has keys, but no applied index")
+        checks.check_continues(self.config, meta, wal)
+        keys = await preloader.finish() if preloader else None
+        with self.while_loading():
+            return await self.worker.run(load_state, backend, self.config, keys)
+
+    async def _read_all(self, backend: Backend, wal: Recovered) -> Loaded:
+        loaded = await self._load(backend, wal, None)
+        steps = _steps_of_reading(backend)
+        while not await self.worker.run(next, steps, True):  # in steps, so that a stop or a snapshot need not wait
+            pass
+        return loaded
+
+
+def _has_rows(backend: Backend) -> bool:
+    return bool(backend.scan(0, last_of(MAX_MAIN), 1))
+
+
+def _steps_of_reading(backend: Backend) -> Iterator[None]:
+    yield from Capabilities.of(backend).scrub()
+    # Not every backend has a scrub, and none of them decrypts.
+    first = 0
+    while True:
+        rows = scan_page(backend, first, last_of(MAX_MAIN), _ROWS_PER_STEP).rows
+        if not rows:
+            return
+        first = rows[-1].revision + 1
+        yield

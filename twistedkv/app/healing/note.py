@@ -1,0 +1,45 @@
+"""A file in the data directory that makes the next start examine the whole database. All functions block.
+
+An ordinary start reads only a part of the database, so without the note a restarted member could serve until it finds
+the same damage again. The note says nothing about the outcome, and healing works without it if the disk is full.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Final
+
+from twisted.logger import Logger
+
+from twistedkv.app.data.directory import DATABASE_NAME
+from twistedkv.privatefiles import replace_file
+
+NOTE_NAME: Final = f"{DATABASE_NAME}.healing"
+
+_log = Logger()
+
+
+def write_note(data_dir: Path, stamp: str, reason: str) -> None:
+    """Record when and why the database was suspected."""
+    try:
+        replace_file(data_dir / NOTE_NAME, f"{stamp} {reason}".encode())
+    except OSError as error:
+        _log.warn("cannot write {path}: {error}", path=str(data_dir / NOTE_NAME), error=error.strerror)
+
+
+def read_note(data_dir: Path) -> str | None:
+    """Why the database was suspected; None if there is no note."""
+    try:
+        text = (data_dir / NOTE_NAME).read_text(errors="replace")
+    except FileNotFoundError:
+        return None
+    _, _, reason = text.partition(" ")
+    return reason or "an earlier healing was not finished"  # earlier releases empty the note half-way
+
+
+def delete_note(data_dir: Path) -> None:
+    """Delete the note. If it stays or comes back after a power cut, that only costs another examination."""
+    try:
+        (data_dir / NOTE_NAME).unlink(missing_ok=True)
+    except OSError as error:
+        _log.warn("cannot delete {path}: {error}", path=str(data_dir / NOTE_NAME), error=error.strerror)

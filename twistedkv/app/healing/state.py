@@ -1,0 +1,149 @@
+"""How far a member is with healing, and what it remembers from one start of its services to the next."""
+
+from __future__ import annotations
+
+import errno
+from collections.abc import Callable, Mapping
+from enum import Enum
+from typing import Final, NamedTuple
+
+from twisted.logger import Logger
+
+from twistedkv.errors import InvariantError, MustStopError
+from twistedkv.storage.backend import DamagedError, DatabaseUnavailableError, UnreadableError
+from twistedkv.storage.mvcc.fetching import RowsGoneError
+from twistedkv.storage.wal.base import WALFailedError, WALUnavailableError
+
+WINDOW_S = 600.0  # for the following two limits
+MAX_HEALINGS = 3  # of a running member; after that, its disk is not to be trusted
+MAX_FALSE_ALARMS = 5  # with the same reason; after that, the damage may be of a kind that an examination misses
+
+_log = Logger()
+
+
+class State(Enum):
+    """What is known of the database, and what the member does about it."""
+
+    SOUND = "sound"  # as far as is known
+    SUSPECTED = "suspected"  # a read has failed; the member serves nobody, and examines the database
+    WAITING = "waiting"  # the damage is confirmed; the member waits for the data, and keeps examining
+    REPLACING = "replacing"  # the data is here; the member writes it, and reads it back
+    CATCHING_UP = "catching up"  # the database is sound, and gets the later changes from the log
+
+
+# Every state leads to SUSPECTED, because a start can fail at any point, and then begins with an examination.
+MOVES: Final[Mapping[State, tuple[State, ...]]] = {
+    State.SOUND: (State.SUSPECTED,),
+    State.SUSPECTED: (State.SUSPECTED, State.SOUND, State.WAITING, State.CATCHING_UP),
+    State.WAITING: (State.SUSPECTED, State.SOUND, State.REPLACING, State.CATCHING_UP),
+    State.REPLACING: (State.SUSPECTED, State.CATCHING_UP),
+    State.CATCHING_UP: (State.SUSPECTED, State.SOUND),
+}
+
+
+class _FalseAlarm(NamedTuple):
+    time_s: float
+    reason: str
+
+
+class Healing:
+    """The state of healing of one member.
+
+    Args:
+        now_s: a monotonic clock.
+
+    Attributes:
+        reason: the error that has raised the last suspicion.
+        was_running: the member has run with this database in this process, so it is certainly its own.
+    """
+
+    def __init__(self, now_s: Callable[[], float]) -> None:
+        self.state = State.SOUND
+        self.reason = ""
+        self.was_running = False
+        self._now_s = now_s
+        self._healed_s: list[float] = []
+        self._false_alarms: list[_FalseAlarm] = []
+
+    # --- for the member's service --------------------------------------------------------------------
+
+    def takes_over(self, error: BaseException) -> bool:
+        """Whether the member has to start again, because the error that has stopped it may be damage."""
+        if isinstance(error, RowsGoneError):  # while an entry is applied, no compaction can have deleted them
+            error = DamagedError("the database is damaged: the row of a key is missing")
+        if not isinstance(error, DamagedError):
+            return False
+        self.was_running = True
+        self.suspect(str(error))
+        return True
+
+    def may_pass(self, error: BaseException) -> bool:
+        """Whether a start that has failed with this error is worth repeating.
+
+        A disk that fails to read the database also fails to read the log and the keys. And a member that has only
+        stopped for an examination must outlast an outage of its database server, as it would have done while running.
+        """
+        if isinstance(error, MustStopError | WALFailedError):
+            return False
+        if isinstance(error, DatabaseUnavailableError | WALUnavailableError):
+            return self.state is not State.SOUND
+        cause: BaseException | None = error
+        while cause is not None:
+            if isinstance(cause, UnreadableError) or (isinstance(cause, OSError) and cause.errno == errno.EIO):
+                return True
+            cause = cause.__cause__
+        return False
+
+    def caught_up(self, revision: int) -> None:
+        """The member has applied its log, and is about to serve clients."""
+        if self.state is State.CATCHING_UP:
+            self.move_to(State.SOUND)
+            _log.warn("healed: the database is complete again, at revision {revision}", revision=revision)
+
+    # --- for the healer ------------------------------------------------------------------------------
+
+    @property
+    def is_allowed(self) -> bool:
+        """Whether the database may be replaced once more."""
+        since_s = self._now_s() - WINDOW_S
+        return sum(time_s > since_s for time_s in self._healed_s) < MAX_HEALINGS
+
+    @property
+    def is_recurring(self) -> bool:
+        """Whether the same error keeps stopping the member, although each examination finds the database sound."""
+        since_s = self._now_s() - WINDOW_S
+        same = [alarm for alarm in self._false_alarms if alarm.time_s > since_s and alarm.reason == self.reason]
+        return len(same) >= MAX_FALSE_ALARMS
+
+    def move_to(self, state: State) -> None:
+        """Change the state.
+
+        Raises:
+            InvariantError: :data:`MOVES` does not allow it.
+        """
+        if state not in MOVES[self.state]:
+            raise InvariantError(f"healing cannot go from {self.state.value} to {state.value}")
+        self.state = state
+
+    def suspect(self, reason: str) -> None:
+        """The database must be examined before the member uses it again."""
+        self.reason = reason
+        self.move_to(State.SUSPECTED)
+
+    def false_alarm(self) -> None:
+        """The database has turned out to be sound."""
+        now_s = self._now_s()
+        recent = [alarm for alarm in self._false_alarms if alarm.time_s > now_s - WINDOW_S]
+        self._false_alarms = [] if self.is_recurring else [*recent, _FalseAlarm(now_s, self.reason)]
+        self.move_to(State.SOUND)
+
+    def replaced(self, *, was_damaged: bool) -> None:
+        """Another database is in place, and has passed its examination.
+
+        Args:
+            was_damaged: the former one was proven to be damaged, so this counts towards :data:`MAX_HEALINGS`.
+        """
+        if was_damaged and self.was_running:
+            self._healed_s = [*self._healed_s, self._now_s()][-MAX_HEALINGS:]
+        self._false_alarms = []
+        self.move_to(State.CATCHING_UP)

@@ -1,0 +1,154 @@
+"""The files of an SQLite database, as healing needs them: tests whether they can be read, and renames them.
+
+A database is its main file and its -wal file, which cannot be renamed together. So the -wal file first gets a name of
+its own, and :meth:`SQLiteFiles.finish_move` gives it to the main file, wherever a crash has left that.
+"""
+
+from __future__ import annotations
+
+import errno
+import glob
+import os
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import Final
+
+from sqlalchemy import URL
+
+from twistedkv.privatefiles import sync_directory
+from twistedkv.storage.backend import DamagedError, UnreadableError
+from twistedkv.storage.wal.disk import CHECK_THE_DISK, drop_cache
+
+_BLOCK_BYTES: Final = 64 << 10
+_KEPT: Final = ".damaged-"  # and the time, which ends with Z
+_MOVING: Final = "-wal-moving"  # after the name of the kept file
+
+
+class SQLiteFiles:
+    """See :class:`~twistedkv.storage.backend.DatabaseFiles`.
+
+    Args:
+        path: of the main file.
+        lock: locks the database against other members, and returns a descriptor that has the lock until it is closed.
+    """
+
+    def __init__(self, path: str, lock: Callable[[], int]) -> None:
+        self._path = path
+        self._lock = lock
+        self._seen: os.stat_result | None = None  # the main file of the open database
+
+    # --- while the database is open --------------------------------------------------------------------
+
+    def remember(self) -> None:
+        """Note the main file, after it was opened or changed."""
+        with suppress(OSError):
+            found = os.stat(self._path)
+            if self._seen is None or os.path.samestat(found, self._seen):
+                self._seen = found
+
+    def forget(self) -> None:
+        """The database is closed, so another file may take its place."""
+        self._seen = None
+
+    def check_unchanged(self) -> None:
+        """Check that the open file still has its name and its length. SQLite would go on with what it has cached.
+
+        Raises:
+            DamagedError: another program has deleted, replaced or truncated it.
+        """
+        if self._seen is None:
+            return
+        try:
+            found = os.stat(self._path)
+        except FileNotFoundError:
+            raise DamagedError(f"{self._path} was deleted while the member was using it") from None
+        except OSError:  # says nothing about the file
+            return
+        if not os.path.samestat(found, self._seen):
+            raise DamagedError(f"{self._path} was replaced while the member was using it")
+        if found.st_size < self._seen.st_size:
+            raise DamagedError(f"{self._path} was truncated while the member was using it")
+
+    # --- while it is closed ----------------------------------------------------------------------------
+
+    def check_readable(self) -> None:
+        for path in (self._path, f"{self._path}-wal"):
+            try:
+                _check_readable(Path(path))
+            except FileNotFoundError:
+                continue
+            except OSError as error:
+                raise UnreadableError(f"{path} cannot be read: {error.strerror}; {CHECK_THE_DISK}") from error
+
+    def set_aside(self, stamp: str) -> str:
+        kept = f"{self._path}{_KEPT}{stamp}"
+        while os.path.exists(kept):  # the clock may have been set back
+            kept = f"{kept.removesuffix('Z')}0Z"
+        with self._locked():
+            self._move(self._path, kept, kept)
+        return kept
+
+    def put_back(self, name: str) -> None:
+        with self._locked():
+            for ending in ("", "-wal", "-journal"):
+                Path(self._path + ending).unlink(missing_ok=True)
+            self._move(name, self._path, name)
+        Path(f"{name}-lock").unlink(missing_ok=True)
+
+    def kept(self) -> list[str]:
+        return sorted(glob.glob(f"{glob.escape(self._path)}{_KEPT}*Z"), reverse=True)
+
+    def url_of(self, name: str) -> str:
+        return URL.create("sqlite", database=name).render_as_string()
+
+    def finish_move(self) -> None:
+        """Complete a move that was interrupted. The caller has the lock."""
+        for moving in glob.glob(f"{glob.escape(self._path)}{_KEPT}*Z{_MOVING}"):
+            kept = moving.removesuffix(_MOVING)
+            owner = kept if os.path.exists(kept) else self._path
+            self._rename(moving, f"{owner}-wal")
+
+    def _move(self, source: str, target: str, kept: str) -> None:
+        for ending in ("-shm", "-journal"):  # the first is only an index; the second is only used to create the file
+            Path(source + ending).unlink(missing_ok=True)
+        Path(f"{target}-shm").unlink(missing_ok=True)
+        with suppress(FileNotFoundError):
+            self._rename(f"{source}-wal", kept + _MOVING)
+        self._rename(source, target)
+        self.finish_move()
+
+    def _rename(self, source: str, target: str) -> None:
+        os.rename(source, target)
+        sync_directory(Path(target).parent)
+
+    @contextmanager
+    def _locked(self) -> Iterator[None]:
+        lock = self._lock()
+        try:
+            yield
+        finally:
+            os.close(lock)
+
+
+def _check_readable(path: Path) -> None:
+    """Raise OSError if the disk fails to read the file, except for bad sectors: those are damage that will not pass."""
+    first = _failing_blocks(path)
+    if not first:
+        return
+    is_everything = len(first) * _BLOCK_BYTES >= path.stat().st_size
+    if is_everything or _failing_blocks(path) != first:
+        raise OSError(errno.EIO, os.strerror(errno.EIO))
+
+
+def _failing_blocks(path: Path) -> list[int]:
+    """The offsets of the blocks that cannot be read from the disk. Wrong bytes in the kernel's cache are dropped."""
+    drop_cache(path)
+    failing = []
+    with path.open("rb", buffering=0) as file:
+        for offset in range(0, os.fstat(file.fileno()).st_size, _BLOCK_BYTES):
+            try:
+                os.pread(file.fileno(), _BLOCK_BYTES, offset)
+            except OSError:
+                failing.append(offset)
+    return failing
