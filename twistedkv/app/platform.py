@@ -136,6 +136,7 @@ class Platform:
         client_tls: ClientContext | None,
         receiver: Receiver,
         observer: PeerObserver | None,
+        accepts_any_member: bool = False,
     ) -> Peers:
         """The connections to the other members, and the port for them; it is not open yet."""
         from twistedkv.protocols.peer.peers import Peers
@@ -153,6 +154,7 @@ class Platform:
             observer=observer,
             wall_s=self.wall_s,
             ignores_hashes=not config.compact_hash_check,
+            accepts_any_member=accepts_any_member,
         )
 
     # --- Raft ----------------------------------------------------------------------------------------
