@@ -7,7 +7,7 @@ them when a test fails or is killed.
 
 from __future__ import annotations
 
-import ctypes
+import ctypes  # noqa: TID251 - only for system calls
 import os
 import subprocess
 import threading

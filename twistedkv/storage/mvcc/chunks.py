@@ -22,7 +22,7 @@ WIDTH: Final = 5
 NUMBERS: Final = Struct(f"{WIDTH}q")
 
 try:
-    import ctypes
+    import ctypes  # noqa: TID251 - one documented function of CPython, called with the GIL and a list of bytes
 
     _untrack: Callable[[object], object] = ctypes.PYFUNCTYPE(None, ctypes.py_object)(
         ("PyObject_GC_UnTrack", ctypes.pythonapi)

@@ -40,7 +40,7 @@ class GarbagePolicyTests(SynchronousTestCase):
     def count_scans(self) -> None:
         def count(phase: str, info: dict[str, Any]) -> None:
             if phase == "start":
-                self.scans.append(sum(len(gc.get_objects(each)) for each in range(info["generation"] + 1)))
+                self.scans.append(sum(len(gc.get_objects(each)) for each in range(info["generation"] + 1)))  # noqa: TID251
 
         gc.callbacks.append(count)
         self.addCleanup(gc.callbacks.remove, count)
