@@ -11,6 +11,7 @@ from collections.abc import Callable, Mapping
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
+from threading import RLock
 from types import FrameType
 from typing import Any, TextIO, cast
 
@@ -29,6 +30,7 @@ from twisted.logger import (
     textFileLogObserver,
 )
 from twisted.python.logfile import LogFile
+from zope.interface import provider
 
 from twistedkv.app.process.systemd import JOURNAL, JournalObserver
 from twistedkv.config.options import JSON, Config
@@ -71,6 +73,8 @@ class Log:
         self._journal = journal
         self._files: list[LogFile] = []
         self._previous: Any = None
+        # All threads log. Without the lock, one of them could write to a file that another has closed to rotate it.
+        self._writing = RLock()
 
     def observer(self) -> ILogObserver:
         """Create the observer that twistd logs to.
@@ -80,7 +84,14 @@ class Log:
         """
         observers = [self._observe(each) if isinstance(each, str) else each() for each in self._write_to]
         level = _LevelFilter(defaultLogLevel=self._config.log_level)
-        return FilteringLogObserver(LogPublisher(*observers), [level])
+        publish = LogPublisher(*observers)
+
+        @provider(ILogObserver)
+        def write(event: LogEvent) -> None:
+            with self._writing:
+                publish(event)
+
+        return FilteringLogObserver(write, [level])
 
     def _observe(self, output: str) -> ILogObserver:
         if output == "systemd/journal":
@@ -128,12 +139,13 @@ class Log:
             audit_log = _open(self._config.audit_log)
             audit_log.rotate()  # the member notices that its file was moved
             audit_log.close()
-        for file in self._files:
-            if self._is_in_place(file):
-                file.rotate()
-            else:
-                file.defaultMode = _mode_of(file.path)  # the program that moved it may have created a new one
-                file.reopen()
+        with self._writing:
+            for file in self._files:
+                if self._is_in_place(file):
+                    file.rotate()
+                else:
+                    file.defaultMode = _mode_of(file.path)  # the program that moved it may have created a new one
+                    file.reopen()
 
     @staticmethod
     def _is_in_place(file: LogFile) -> bool:

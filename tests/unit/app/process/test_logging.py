@@ -10,6 +10,7 @@ import sys
 from collections.abc import Callable
 from importlib import import_module
 from pathlib import Path
+from threading import Thread
 from typing import Any
 
 from twisted.application.service import Application, IService
@@ -53,6 +54,23 @@ class LogTests(SynchronousTestCase):
         return log, lambda text, level=LogLevel.info: observer(
             {"log_level": level, "log_format": text, "log_time": 0.0, "log_namespace": "test"}
         )
+
+    def test_thread_logs_during_a_rotation(self) -> None:
+        """A line of another thread is not lost if it comes while the file is closed to be opened again."""
+        log, write = self.open()
+        (file,) = log._files
+        writer, open_file = Thread(target=write, args=("from a thread",)), file._openFile
+
+        def open_later() -> None:
+            writer.start()
+            writer.join(0.05)  # times out, because the thread has to wait
+            open_file()
+
+        self.patch(file, "_openFile", open_later)
+        self.path.rename(self.path.with_suffix(".old"))
+        log.rotate()
+        writer.join()
+        self.assertIn("from a thread", self.path.read_text())
 
     def test_level(self) -> None:
         """Messages below the level are not written."""
