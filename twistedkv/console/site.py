@@ -14,7 +14,6 @@ from urllib.parse import parse_qs
 
 import orjson
 from twisted.internet.defer import CancelledError, Deferred
-from twisted.internet.task import LoopingCall
 from twisted.python.failure import Failure
 
 from twistedkv.api.http.gateway import error_answer
@@ -42,6 +41,7 @@ from twistedkv.protocols.http import (
 )
 from twistedkv.protocols.rpc import Peer
 from twistedkv.protocols.status import LogFailure, for_client
+from twistedkv.waiting.periodic import PeriodicCall
 
 PATH: Final = "/ui/"
 PROOF: Final = "x-twistedkv-console"  # the page sends this header field with each request
@@ -259,9 +259,13 @@ async def _respond(work: Awaitable[bytes], session: Session, outlet: Outlet) -> 
 async def _send_lines(stream: Stream, session: Session, parameters: Any, outlet: Outlet) -> None:
     """Send each value as a line of JSON, which may begin with spaces. An error is the last line."""
     outlet.begin(_LINES)
-    keepalive = LoopingCall(lambda: outlet.write(b" ") if outlet.writable else None)
-    keepalive.clock = session.channel.reactor
-    keepalive.start(_KEEPALIVE_S, now=False)
+
+    def send_space() -> None:
+        if outlet.writable:
+            outlet.write(b" ")
+
+    keepalive = PeriodicCall(session.channel.reactor, _KEEPALIVE_S, send_space)
+    keepalive.startService()
     try:
         async with aclosing(stream(session, parameters)) as values:
             async for each in values:
@@ -271,7 +275,7 @@ async def _send_lines(stream: Stream, session: Session, parameters: Any, outlet:
     except KVError as error:
         _end_with_error(outlet, *await _status_of(session, error))
     finally:
-        keepalive.stop()
+        keepalive.stopService()
     outlet.end()
 
 

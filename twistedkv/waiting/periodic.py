@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any, ClassVar
 
 from twisted.application.service import Service
@@ -121,3 +122,21 @@ class PeriodicTask(Service):
 
     def _log_bug(self, error: Exception) -> None:
         _log.failure("unexpected error in {task}, will retry", Failure(error), task=type(self).__name__)
+
+
+class PeriodicCall(PeriodicTask):
+    """A periodic task that only calls a function. In a ``with`` statement, it runs until the end of the block."""
+
+    def __init__(self, clock: IReactorTime, interval_s: float, function: Callable[[], object]) -> None:
+        super().__init__(clock, interval_s)
+        self._function = function
+
+    def __enter__(self) -> None:
+        self.startService()
+
+    def __exit__(self, *exception: object) -> None:
+        self.stopService()
+
+    def check(self) -> object:
+        """Call the function."""
+        return self._function()

@@ -16,7 +16,8 @@ from time import thread_time
 from typing import Final
 
 from twisted.internet.interfaces import IReactorTime
-from twisted.internet.task import LoopingCall
+
+from twistedkv.waiting.periodic import PeriodicCall
 
 MAX_PAUSE_S: Final = 0.01  # after a longer collection, its survivors are frozen
 CHECK_INTERVAL_S: Final = 3600.0  # scanning all objects can take longer than a turn should, so it must be rare
@@ -36,8 +37,7 @@ class GarbagePolicy:
         self._began_s = 0.0  # of the current collection
         self._blocks = 0  # of memory, when no frozen object was garbage; counting those objects would take too long
         self._has_frozen = False  # since then
-        self._checks = LoopingCall(self._check)
-        self._checks.clock = clock
+        self._checks = PeriodicCall(clock, CHECK_INTERVAL_S, self._check)
 
     @contextmanager
     def while_loading(self) -> Iterator[None]:
@@ -58,15 +58,16 @@ class GarbagePolicy:
         if not self._checks.running:
             gc.set_threshold(*THRESHOLDS)
             gc.callbacks.append(self._on_collection)
-            self._checks.start(CHECK_INTERVAL_S, now=False)
+            self._checks.startService()
 
     def stop(self) -> None:
         """Freeze no more objects."""
         if self._checks.running:
-            self._checks.stop()
+            self._checks.stopService()
             gc.callbacks.remove(self._on_collection)
 
     def _on_collection(self, phase: str, _: object) -> None:
+        """Called on whichever thread collects. Python runs only one collection at a time, callbacks included."""
         if phase == "start":
             self._began_s = self._cpu_s()
         elif self._cpu_s() - self._began_s > MAX_PAUSE_S:

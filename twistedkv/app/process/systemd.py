@@ -15,9 +15,10 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from twisted.internet.interfaces import IReactorTime
-from twisted.internet.task import LoopingCall
 from twisted.logger import ILogObserver, LogEvent, Logger
 from zope.interface import implementer
+
+from twistedkv.waiting.periodic import PeriodicCall
 
 JOURNAL: Final = "/run/systemd/journal/socket"
 
@@ -39,8 +40,7 @@ class ServiceManager:
         self._address = f"\0{address[1:]}" if address.startswith("@") else address  # an abstract socket
         mine = environment.get("WATCHDOG_PID") in (None, str(os.getpid()))
         self._interval_s = int(environment.get("WATCHDOG_USEC", "0")) / 1e6 / 2 if mine else 0.0
-        self._watchdog = LoopingCall(self._notify, "WATCHDOG=1")
-        self._watchdog.clock = reactor
+        self._watchdog = PeriodicCall(reactor, self._interval_s, lambda: self._notify("WATCHDOG=1"))
 
     def ready(self, status: str) -> None:
         """Report that the service has started, and begin to send watchdog messages.
@@ -50,13 +50,13 @@ class ServiceManager:
         """
         self._notify(f"READY=1\nSTATUS={status}")
         if self._interval_s and self._address and not self._watchdog.running:
-            self._watchdog.start(self._interval_s)
+            self._watchdog.startService()
+            self._watchdog.check_now()
 
     def stopping(self) -> None:
         """Report that the service is stopping, which may take longer than the watchdog interval."""
         self._notify("STOPPING=1")
-        if self._watchdog.running:
-            self._watchdog.stop()
+        self._watchdog.stopService()
 
     def _notify(self, message: str) -> None:
         if not self._address:

@@ -21,7 +21,7 @@ import click
 from twisted.internet.defer import Deferred
 from twisted.internet.error import ProcessExitedAlready
 from twisted.internet.protocol import ProcessProtocol
-from twisted.internet.task import LoopingCall, deferLater
+from twisted.internet.task import deferLater
 from twisted.python.failure import Failure
 
 from twistedkv.cli.command import settings
@@ -34,6 +34,7 @@ from twistedkv.errors import KVError
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.keys import prefix_end
 from twistedkv.reactor import Reactor
+from twistedkv.waiting.periodic import PeriodicCall
 
 _MAX_PROCESS_RATE: Final = 2000.0  # requests per second that one process can send in time
 _REPORT_INTERVAL_S: Final = 0.5
@@ -139,18 +140,15 @@ async def generate(reactor: Reactor, load: Load, on_progress: Callable[[Measurem
     def report() -> None:
         on_progress(Measurements.sum([each.measured for each in workers]))
 
-    reporting = LoopingCall(report)
-    reporting.clock = reactor
-    reporting.start(_REPORT_INTERVAL_S, now=False)
     processes = [reactor.spawnProcess(each, sys.executable, [sys.executable, "-m", __name__], None) for each in workers]
     for process, share in zip(processes, shares, strict=True):
         process.write(pickle.dumps((settings(), share)))
         process.closeStdin()
     try:
-        for each in workers:
-            await each.ended
+        with PeriodicCall(reactor, _REPORT_INTERVAL_S, report):
+            for each in workers:
+                await each.ended
     finally:
-        reporting.stop()
         for process in processes:
             with suppress(ProcessExitedAlready):
                 process.signalProcess("TERM")
@@ -247,10 +245,8 @@ def run_load_process() -> None:
         print(json.dumps(asdict(measured)), flush=True)
 
     async def work() -> None:
-        reporting = LoopingCall(report)
-        reporting.start(_REPORT_INTERVAL_S, now=False)
-        await _send_all(channel, load, measured)
-        reporting.stop()
+        with PeriodicCall(reactor, _REPORT_INTERVAL_S, report):
+            await _send_all(channel, load, measured)
         await channel.close()
 
     try:

@@ -9,7 +9,7 @@ from itertools import groupby
 from typing import Any, Final
 
 import click
-from twisted.internet.task import LoopingCall, deferLater
+from twisted.internet.task import deferLater
 
 from twistedkv.cli.arguments import exact_arguments
 from twistedkv.cli.command import Command, settings
@@ -27,6 +27,7 @@ from twistedkv.keyspace.comparing import REPEATABLE_TXN
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.keys import prefix_range
 from twistedkv.pb.kv_pb2 import Event
+from twistedkv.waiting.periodic import PeriodicCall
 
 _REPORT_INTERVAL_S: Final = 30.0
 _PAUSE_S: Final = 1.0  # between attempts to reach the destination
@@ -94,13 +95,8 @@ class _PrefixCopier:
 
     async def run(self, revision: int) -> None:
         """Copy the changes from ``revision`` on until this is cancelled; 0 copies all keys first."""
-        reporting = LoopingCall(lambda: write_lines([str(self.copied)]))
-        reporting.clock = self.source.reactor
-        reporting.start(_REPORT_INTERVAL_S, now=False)
-        try:
+        with PeriodicCall(self.source.reactor, _REPORT_INTERVAL_S, lambda: write_lines([str(self.copied)])):
             await self._copy_changes(revision or await self._copy_all() + 1)
-        finally:
-            reporting.stop()
 
     async def _copy_all(self) -> int:
         """Copy all keys as of one revision, and return that revision."""

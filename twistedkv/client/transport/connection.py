@@ -134,8 +134,8 @@ class GrpcClient(protocol.Protocol):
             elif pinged_s is not None and self._last_data_s < pinged_s:
                 self.abort()
             elif self._grpc.streams:
+                self._next_check = self._reactor.callLater(timeout_s, check, now_s)  # first: the ping may fail
                 self._grpc.ping()
-                self._next_check = self._reactor.callLater(timeout_s, check, now_s)
             else:
                 self._next_check = self._reactor.callLater(interval_s, check)
 
