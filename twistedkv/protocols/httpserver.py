@@ -44,6 +44,7 @@ from twistedkv.protocols.http1.states import (
 )
 from twistedkv.protocols.parts import COPIED_BYTES, PIECE_BYTES, Part, take
 from twistedkv.protocols.rpc import Peer
+from twistedkv.protocols.sockets.sweep import sweep
 from twistedkv.protocols.sockets.writebatch import WriteBatch
 from twistedkv.protocols.uploads import Upload
 
@@ -106,8 +107,7 @@ class HTTP1Server:
     def _check_timeouts(self) -> None:
         self._timeout_check = self.clock.callLater(CHECK_INTERVAL_S, self._check_timeouts)
         now_s = self.clock.seconds()
-        for connection in list(self._open):
-            connection.check(now_s)
+        sweep(self._open, lambda connection: connection.check(now_s))
 
     def find(self, block: bytes, secure: bool) -> Known:
         """Parse a request head and find its route.

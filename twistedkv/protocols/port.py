@@ -2,8 +2,8 @@
 
 HTTP/2, which gRPC uses, and HTTP/1.1 share the client port; peers use only HTTP/1.1. With TLS, ALPN selects the
 protocol. In plaintext, and without ALPN, the first bytes tell (etcd does the same with cmux,
-``server/embed/serve.go``). A client's connection that uses neither, or sends nothing within ten seconds, is closed
-without a response.
+``server/embed/serve.go``). Whatever is not HTTP/2 goes to HTTP/1.1, which answers unknown methods and malformed
+requests. A client's connection that sends nothing within ten seconds is closed without a response.
 """
 
 from __future__ import annotations
@@ -27,16 +27,15 @@ from twisted.internet.interfaces import (
     IReactorFDSet,
 )
 from twisted.internet.protocol import Protocol, connectionDone
-from twisted.internet.task import LoopingCall
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
 from twistedkv.protocols.grpc.server import GrpcServerConnection
 from twistedkv.protocols.http2.frames import PREFACE
-from twistedkv.protocols.http2.limits import WINDOW_S
 from twistedkv.protocols.httpserver import HTTP1Connection
 from twistedkv.protocols.moves import Moves
+from twistedkv.protocols.porttimers import PortTimers
 from twistedkv.protocols.rpc import Peer
 from twistedkv.protocols.sockets.poller import SUPPORTED, Poller
 from twistedkv.protocols.sockets.sharedport import listen_tcp
@@ -44,21 +43,10 @@ from twistedkv.protocols.sockets.transport import DirectTransport, ProtocolFacto
 from twistedkv.protocols.sockets.writebatch import WriteBatch
 from twistedkv.protocols.tls.detector import TLSDetector
 from twistedkv.protocols.tls.layer import HandshakeLimiter, ServerContext, TLSTransport
-from twistedkv.protocols.tls.revocation import watch_revocations
+from twistedkv.protocols.tls.revocation import RevocationWatch
 from twistedkv.reactor import Reactor
 
-HTTP1_METHODS: Final = tuple(
-    method + b" "
-    for method in (b"GET", b"HEAD", b"POST", b"PUT", b"PATCH", b"DELETE", b"OPTIONS", b"TRACE", b"CONNECT")
-)
-OPENINGS: Final[dict[bytes | None, tuple[bytes, ...]]] = {  # allowed first bytes, by the protocol that ALPN selected
-    None: (PREFACE, *HTTP1_METHODS),
-    b"h2": (PREFACE,),
-    b"http/1.1": HTTP1_METHODS,
-}
 SILENCE_TIMEOUT_S: Final = 10.0  # after accepting, or after the TLS handshake
-TICK_S: Final = 0.05  # how often deadlines are checked
-KEEPALIVE_TICK_S: Final = 1.0  # minimum time between keepalive checks
 STOP_TIMEOUT_S: Final = 1.0  # watches end only then, and a standby waits for the end of this process
 BACKLOG: Final = 1024
 
@@ -91,6 +79,7 @@ class AcceptedConnection(Protocol):
         self._port = port
         self._client = client  # None: as the transport says
         self._write_batch = port.write_batch
+        self._timers = port.timers
         self._seconds = port.reactor.seconds
         self._opening = b""  # first bytes, until the protocol is known
         self._timeout: IDelayedCall | None = None
@@ -115,10 +104,10 @@ class AcceptedConnection(Protocol):
                 grpc.receive(data, self._seconds())
                 self._write_batch.mark(self)
             if not grpc.idle:
-                self._port.watch_deadlines()
+                self._timers.watch_deadlines()
             if grpc.held:
                 self.transport.pauseProducing()
-                self._port.hold(self)
+                self._timers.hold(self)
         elif self._http1 is not None:
             with self._write_batch:
                 self._http1.dataReceived(data)
@@ -128,8 +117,7 @@ class AcceptedConnection(Protocol):
     def connectionLost(self, reason: Failure = connectionDone) -> None:
         self._cancel_timeout()
         if self._grpc is not None:
-            self._port.grpc_connections.pop(self, None)
-            self._port.held.pop(self, None)
+            self._timers.remove(self)
             with self._write_batch:  # cancelling calls may cause output on other connections
                 self._grpc.lost()
         elif self._http1 is not None:
@@ -147,39 +135,34 @@ class AcceptedConnection(Protocol):
         grpc.resume(self._seconds())
         self._write_batch.mark(self)
         if grpc.held:
-            self._port.hold(self)
+            self._timers.hold(self)
         else:
             self.transport.resumeProducing()
 
     # --- detecting the protocol --------------------------------------------------------------------------------------
 
     def _open(self, data: bytes) -> None:
-        self._opening += data
-        opening = self._opening
-        for start in OPENINGS.get(self.transport.negotiatedProtocol, ()):
-            if opening.startswith(start):
-                self._cancel_timeout()
-                self._opening = b""
-                if start is PREFACE:
-                    self._open_grpc(opening)
-                else:
-                    self._open_http1()
-                    self.dataReceived(opening)
-                return
-            if start.startswith(opening):
-                return  # incomplete; wait for more
-        _log.info("closing the connection from {peer}: unknown protocol", peer=self.transport.getPeer())
+        opening = self._opening + data
+        negotiated = self.transport.negotiatedProtocol
+        if negotiated != b"http/1.1" and len(opening) < len(PREFACE) and PREFACE.startswith(opening):
+            self._opening = opening  # incomplete; wait for more
+            return
+        self._opening = b""
         self._cancel_timeout()
-        self.transport.loseConnection()
+        if negotiated == b"h2" or (negotiated is None and opening.startswith(PREFACE)):
+            self._open_grpc(opening)
+        else:
+            self._open_http1()
+            self.dataReceived(opening)
 
     def _open_grpc(self, opening: bytes) -> None:
         assert self._port.grpc_factory is not None
         grpc = self._grpc = self._port.grpc_factory(self._peer())
-        self._port.grpc_connections[self] = None
+        self._timers.add(self)
         self.transport.registerProducer(self, True)
         grpc.start(on_output=partial(self._write_batch.mark, self))
         self.dataReceived(opening)
-        self._port.watch_keepalive(self.keep_alive(self._seconds()))
+        self._timers.watch_keepalive(self.keep_alive(self._seconds()))
         if self._port.stopping:
             self.go_away()
 
@@ -299,19 +282,15 @@ class HTTPPort:
         self.http1_factory = http1_factory
         self.write_batch = write_batch
         self._outgoing = outgoing
-        self.grpc_connections: dict[AcceptedConnection, None] = {}
-        self.held: dict[AcceptedConnection, None] = {}  # not read until the next window
+        self.timers = PortTimers(reactor, write_batch)
         self._state = PortState.LISTENING
         self._handshakes = HandshakeLimiter()  # of all listeners
         self._poller = Poller(reactor, write_batch) if SUPPORTED and IReactorFDSet.providedBy(reactor) else None
         self._listeners: list[IListeningPort] = []
-        self._revocations: list[LoopingCall] = []
+        self._revocations: list[RevocationWatch] = []
         self._open: dict[DirectTransport | TLSDetector, AcceptedConnection] = {}
-        self._ticking: IDelayedCall | None = None
         self._stopped: Deferred[None] = Deferred()
         self._deadline: IDelayedCall | None = None
-        self._keepalive: IDelayedCall | None = None
-        self._resuming: IDelayedCall | None = None
 
     def listen(
         self, host: str, port: int, context: ServerContext | None, *, plaintext: bool = False, shared: bool = False
@@ -356,8 +335,13 @@ class HTTPPort:
     def _factory(self, context: ServerContext | None, plaintext: bool) -> ProtocolFactory:
         """Read the certificates, watch the revocation list if there is one, and prepare for connections."""
         if context is not None and context.current() and (context.config.crl_file or context.config.revoked_file):
-            self._revocations.append(watch_revocations(context, lambda: (*self._open, *self._outgoing), self.reactor))
+            watch = RevocationWatch(context, self._tls_connections, self.reactor, self.write_batch.slicer)
+            watch.startService()
+            self._revocations.append(watch)
         return ProtocolFactory(partial(self._accept, context, plaintext))
+
+    def _tls_connections(self) -> list[TLSTransport]:
+        return [each for each in (*self._open, *self._outgoing) if isinstance(each, TLSTransport)]
 
     def _accept(self, context: ServerContext | None, plaintext: bool) -> DirectTransport | TLSDetector | None:
         if self.stopping:
@@ -401,53 +385,6 @@ class HTTPPort:
         """Whether :meth:`stop` was called."""
         return self._state is not PortState.LISTENING
 
-    def watch_deadlines(self) -> None:
-        """Check deadlines regularly while calls are open."""
-        if self._ticking is None:
-            self._ticking = self.reactor.callLater(TICK_S, self._tick)
-
-    def _tick(self) -> None:
-        self._ticking = None
-        now_s = self.reactor.seconds()
-        with self.write_batch:
-            for connection in list(self.grpc_connections):  # copied, because an expired call may close its connection
-                if connection.expire(now_s):
-                    self.watch_deadlines()
-
-    def hold(self, connection: AcceptedConnection) -> None:
-        """Let a client that sends too many control frames wait.
-
-        All such clients are served at the same moments, however many there are, so that others seldom wait for them.
-        """
-        self.held[connection] = None
-        if self._resuming is None:
-            self._resuming = self.reactor.callLater(WINDOW_S, self._resume_held)
-
-    def _resume_held(self) -> None:
-        self._resuming = None
-        held = list(self.held)
-        self.held.clear()
-        with self.write_batch:
-            for connection in held:
-                connection.resume()
-
-    def watch_keepalive(self, due_s: float) -> None:
-        """Check for silent clients at ``due_s``, unless an earlier check is scheduled.
-
-        A single timer is enough: all connections have the same interval, so a new one is never due first, and received
-        data only postpones a check. Receiving data therefore costs nothing; the timer calculates which clients are due.
-        """
-        if self._keepalive is None and due_s < inf and self.grpc_connections:
-            wait_s = max(due_s - self.reactor.seconds(), KEEPALIVE_TICK_S)
-            self._keepalive = self.reactor.callLater(wait_s, self._keep_alive)
-
-    def _keep_alive(self) -> None:
-        self._keepalive = None
-        now_s = self.reactor.seconds()
-        with self.write_batch:
-            dues_s = [connection.keep_alive(now_s) for connection in list(self.grpc_connections)]
-        self.watch_keepalive(min(dues_s, default=inf))
-
     def stop(self, timeout_s: float = STOP_TIMEOUT_S) -> Deferred[None]:
         """Stop listening, let open calls end, and close all connections.
 
@@ -458,7 +395,7 @@ class HTTPPort:
         if not self.stopping:
             self._state = MOVES[self._state][PortState.CLOSING]
             for watch in self._revocations:
-                watch.stop()
+                watch.stopService()
             closed = gatherResults([maybeDeferred(listener.stopListening) for listener in self._listeners])
             closed.addErrback(lambda failure: _log.failure("cannot stop listening", failure))
             closed.addCallback(lambda _: self._drain(timeout_s))
@@ -467,7 +404,7 @@ class HTTPPort:
     def _drain(self, timeout_s: float) -> None:
         self._state = MOVES[self._state][PortState.DRAINING]
         self._deadline = self.reactor.callLater(timeout_s, self._abort_connections)
-        self.watch_deadlines()
+        self.timers.watch_deadlines()
         with self.write_batch:
             for transport, connection in list(self._open.items()):
                 if connection.connected:
@@ -491,10 +428,10 @@ class HTTPPort:
         if self._open or self._state is not PortState.DRAINING:
             return
         self._state = MOVES[self._state][PortState.CLOSED]
-        for timer in (self._deadline, self._ticking, self._keepalive, self._resuming):
-            if timer is not None:
-                timer.cancel()
-        self._deadline = self._ticking = self._keepalive = self._resuming = None
+        self.timers.stop()
+        if self._deadline is not None:
+            self._deadline.cancel()
+            self._deadline = None
         self._stopped.callback(None)
 
 

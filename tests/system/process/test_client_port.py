@@ -253,14 +253,14 @@ class SocketTests(ClientPortCase):
             chosen.append(await self.in_socket(lambda secure: secure.selected_alpn_protocol(), context))
         self.assertEqual(chosen, ["h2", "http/1.1"])
 
-    async def test_garbage_is_closed(self) -> None:
-        """Bytes of an unknown protocol close the connection, and the server continues."""
+    async def test_garbage_is_refused(self) -> None:
+        """Bytes of an unknown protocol get a 400, as from etcd, and the server continues."""
 
         def work(secure: ssl.SSLSocket) -> bytes:
             secure.sendall(b"SSH-2.0-OpenSSH_9.2\r\n")
             return secure.recv(100)
 
-        self.assertEqual(await self.in_socket(work, self.openssl(self.made.client)), b"")
+        self.assertIn(b" 400 ", await self.in_socket(work, self.openssl(self.made.client)))
         self.assertEqual(await self.in_grpcio(echo, self.made.client), b"hello")
 
     async def test_plaintext_on_a_tls_port_is_closed(self) -> None:

@@ -14,17 +14,17 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.fakes import FakeGrpc, Recorder, Wire
 from tests.support.revocation import revocation_list
+from twistedkv.api.http.site import HTTPSite
 from twistedkv.app.pki.authority import ensure_certificates
 from twistedkv.protocols.http2.limits import WINDOW_S
+from twistedkv.protocols.httpserver import HTTP1Server
 from twistedkv.protocols.port import (
-    HTTP1_METHODS,
-    KEEPALIVE_TICK_S,
     PREFACE,
     SILENCE_TIMEOUT_S,
     STOP_TIMEOUT_S,
-    TICK_S,
     HTTPPort,
 )
+from twistedkv.protocols.porttimers import KEEPALIVE_TICK_S, TICK_S
 from twistedkv.protocols.rpc import Peer
 from twistedkv.protocols.sockets.writebatch import WriteBatch
 from twistedkv.protocols.tls.contexts import TLSConfig
@@ -84,25 +84,27 @@ class OpeningTests(PortCase):
         for cut in range(1, len(PREFACE) + 2):
             self.say(self.connect(cut=cut), PREFACE + b"frames")
             self.assertEqual(self.grpc[-1].received, PREFACE + b"frames")
-            for method in HTTP1_METHODS:
+            for method in (b"GET ", b"PUT ", b"put ", b"PURGE ", b"PRI ", b"P "):
                 self.say(self.connect(cut=cut), method + b"/health HTTP/1.1\r\n\r\n")
                 self.assertEqual(self.http1[-1].received, method + b"/health HTTP/1.1\r\n\r\n")
 
-    def test_garbage_is_closed(self) -> None:
-        """A connection with an unknown protocol is closed without a response."""
-        for garbage in (
-            b"\x16\x03\x01\x00\xa5\x01",
-            b"PRI * HTTP/1.0\r\n",
-            b"GETS /",
-            b"\0",
-            b"get / HTTP/1.1\r\n",
-            b"PRX",
+    def test_anything_else_is_answered(self) -> None:
+        """An unknown method gets the site's answer. A malformed line or another protocol gets a 400 at once."""
+        self.port.http1_factory = HTTP1Server(self.reactor, HTTPSite(None, float), self.write_batch).connection
+        for opening, status in (
+            (b"put /colour HTTP/1.1\r\nHost: x\r\n\r\n", b"404"),
+            (b"\x16\x03\x01\x00\xa5\x01", b"400"),
+            (b"PRI * HTTP/2.0\r\n\r\nXX", b"400"),
+            (b"SSH-2.0-OpenSSH_9.2\r\n", b"400"),
+            (b"GET /\r\n", b"400"),
+            (b" GET", b"400"),
+            (b"\0", b"400"),
         ):
-            client = Recorder()
-            self.say(self.connect(client), garbage)
-            self.assertEqual((len(client.lost), client.received), (1, b""), garbage)
-        self.assertEqual((self.grpc, self.http1), ([], []))
-        self.assertEqual(self.reactor.getDelayedCalls(), [])
+            for cut in (1, 65536):
+                client = Recorder()
+                self.say(self.connect(client, cut), opening)
+                self.assertEqual(client.received[9:12], status, opening)
+        self.assertEqual(self.grpc, [])
 
     def test_silent_connection_is_closed(self) -> None:
         """A connection without a complete first word within ten seconds is closed; others stay."""
@@ -164,10 +166,10 @@ class TLSPortTests(PortCase):
         """A client must use the protocol that ALPN selected. h2 is preferred, as in etcd."""
         wire = self.tls_connect("http/1.1", "h2")
         self.tls_say(wire, b"GET / HTTP/1.1\r\n\r\n")
-        self.assertEqual(len(self.client.lost), 1)
         self.client = Recorder()
         self.tls_say(self.tls_connect("http/1.1"), PREFACE)
-        self.assertEqual((len(self.client.lost), self.grpc, self.http1), (1, [], []))
+        self.assertEqual([each.received for each in self.grpc], [b"GET / HTTP/1.1\r\n\r\n"])
+        self.assertEqual([each.received for each in self.http1], [PREFACE])
 
     def test_without_alpn_the_first_bytes_decide(self) -> None:
         """Without ALPN, the protocol of a TLS client is detected as in plaintext."""
@@ -204,12 +206,14 @@ class TLSPortTests(PortCase):
         self.assertEqual(self.reactor.getDelayedCalls(), [])
 
     def test_revoked_during_the_handshake(self) -> None:
-        """A handshake that has begun before the certificate was revoked fails."""
+        """A handshake that has begun before the certificate was revoked fails, also after other changes."""
         revoked = Path(self.mktemp())
         revoked.write_bytes(revocation_list())
         self.context = ServerContext(replace(self.context.config, crl_file=str(revoked)), self.reactor)
         self.port.listen("127.0.0.1", 2379, self.context)
         wire = self.tls_wire("h2")
+        revoked.write_bytes(revocation_list(self.made.server.certificate, self.made.peer.certificate))
+        self.reactor.advance(INTERVAL_S)
         revoked.write_bytes(revocation_list(self.made.client.certificate))
         self.reactor.advance(INTERVAL_S)
         wire.pump()
@@ -310,6 +314,43 @@ class GrpcTests(PortCase):
         self.say(wire, PREFACE)
         return wire, self.grpc[-1]
 
+    def break_first_of_two(self, method: str, data: bytes) -> FakeGrpc:
+        """Connect twice and send ``data``. Returns the second connection; this method of the first one raises."""
+        self.patch(FakeGrpc, "keep_alive", lambda grpc, now_s: grpc.log.append("keep_alive") or now_s + 1)
+        self.wires = [self.connect(client) for client in (self.client, Recorder())]
+        for wire in self.wires:
+            self.say(wire, PREFACE + data)
+        self.patch(self.grpc[0], method, lambda now_s: 1 / 0)
+        self.grpc[1].log.clear()
+        return self.grpc[1]
+
+    def assert_only_first_is_closed(self, after_s: float) -> None:
+        self.reactor.advance(after_s)
+        for wire in self.wires:
+            wire.pump()
+        self.assertEqual(len(self.flushLoggedErrors(ZeroDivisionError)), 1)
+        self.assertEqual((len(self.client.lost), len(self.port.timers.connections)), (1, 1))
+
+    def test_error_at_a_deadline(self) -> None:
+        """If one connection fails when its deadlines are checked, those of the others are still checked."""
+        other = self.break_first_of_two("expire", b"hold")
+        self.assert_only_first_is_closed(TICK_S)
+        self.reactor.advance(TICK_S)
+        self.assertEqual(len(other.log), 2)
+
+    def test_error_in_a_held_connection(self) -> None:
+        """If one connection fails when it is read again, the others are still read again."""
+        other = self.break_first_of_two("resume", b"wait")
+        self.assert_only_first_is_closed(WINDOW_S)
+        self.assertFalse(other.held)
+
+    def test_error_in_a_keepalive_check(self) -> None:
+        """If one connection fails in a keepalive check, the checks of the others go on."""
+        other = self.break_first_of_two("keep_alive", b"")
+        self.assert_only_first_is_closed(KEEPALIVE_TICK_S)
+        self.reactor.advance(KEEPALIVE_TICK_S)
+        self.assertEqual(other.log, ["keep_alive"] * 2)
+
     def test_slow_reader(self) -> None:
         """While the client does not read, output stays in the gRPC connection, which limits its size."""
         wire, grpc = self.open()
@@ -395,7 +436,7 @@ class GrpcTests(PortCase):
         wire.client.abortConnection()
         wire.pump()
         self.assertEqual(grpc.log.count("lost"), 1)
-        self.assertEqual(self.port.grpc_connections, {})
+        self.assertEqual(self.port.timers.connections, {})
 
 
 class ReplacementTests(PortCase):
@@ -490,7 +531,7 @@ class KeepaliveTests(PortCase):
             wire.pump()
         self.assertEqual((len(dead.lost), living.lost), (1, []))
         self.assertEqual(grpc.log[-1], "lost")
-        self.assertEqual(list(self.port.grpc_connections), [self.wires[1].server.protocol._inner])
+        self.assertEqual(list(self.port.timers.connections), [self.wires[1].server.protocol._inner])
 
     def test_stop_leaves_no_timer(self) -> None:
         """Stopping the port cancels the timer."""

@@ -16,6 +16,7 @@ MAX_HEAD_BYTES: Final = 16 * 1024
 HEAD_END: Final = b"\r\n\r\n"
 
 _REQUEST_LINE: Final = re.compile(r"([!#$%&'*+\-.^_`|~0-9A-Za-z]+) ([!-~\x80-\xff]+) HTTP/1\.([01])")
+_LINE_BEGINNING: Final = re.compile(r"[!#$%&'*+\-.^_`|~0-9A-Za-z]+(?: [ -~\x80-\xff]*)?")
 FIELD: Final = re.compile(r"([!#$%&'*+\-.^_`|~0-9A-Za-z]+):[ \t]*([^\x00\r\n]*?)[ \t]*")
 LENGTH: Final = re.compile(r"[0-9]{1,18}", re.ASCII)
 _ABSOLUTE: Final = re.compile(r"https?://([^/?]*)", re.IGNORECASE)
@@ -96,9 +97,14 @@ def refuse_incomplete(data: bytes) -> None:
     """Check an incomplete head, to refuse an invalid one early.
 
     Raises:
-        Refusal: it is too long, or its lines do not end with CRLF.
+        Refusal: it is too long, its lines do not end with CRLF, or it does not begin with a request line.
     """
     if len(data) > MAX_HEAD_BYTES:
         raise Refusal(431, "431 Request Header Fields Too Large")
     if data.count(b"\n") != data.count(b"\r\n"):
+        raise Refusal(400, "400 Bad Request")
+    # A client of another protocol, such as TLS, waits for an answer and never sends the end of a head.
+    line, line_end, _ = data.partition(b"\r")
+    expected = _REQUEST_LINE if line_end else _LINE_BEGINNING
+    if line and not expected.fullmatch(line.decode("latin-1")):
         raise Refusal(400, "400 Bad Request")

@@ -226,7 +226,10 @@ class Peers:
         self._ticking = self._reactor.callLater(TICK_S, self._tick)
         now_s = self._reactor.seconds()
         for link in list(self.links.values()):
-            link.tick(now_s)
+            try:
+                link.tick(now_s)
+            except Exception:  # the other links would never be checked
+                _log.failure("cannot check the connections to a member")
 
 
 def _parse_urls(urls: Sequence[str]) -> tuple[Url, ...]:

@@ -40,10 +40,14 @@ class CertificateRules:
         revoked: Container[int],
         revoked_keys: frozenset[str] = frozenset(),
     ) -> None:
-        self.revoked_keys = revoked_keys
+        self._revoked_keys = revoked_keys
         self._common_names = common_names
         self._hosts = hosts
         self._revoked = revoked
+
+    def with_revoked_keys(self, keys: frozenset[str]) -> CertificateRules:
+        """These rules, with more revoked keys."""
+        return CertificateRules(self._common_names, self._hosts, self._revoked, self._revoked_keys | keys)
 
     def violation(self, chain: Sequence[x509.Certificate]) -> str:
         """Why the other side is refused; empty if it is accepted.
@@ -55,7 +59,7 @@ class CertificateRules:
         for each in chain:
             if each.serial_number in self._revoked:
                 return f"the certificate {each.serial_number:x} was revoked"
-        if chain and self.revoked_keys and key_id(chain[0].public_key()) in self.revoked_keys:
+        if chain and self._revoked_keys and key_id(chain[0].public_key()) in self._revoked_keys:
             return f"the certificate of {common_name(chain[0])!r} was revoked"
         if not (self._common_names or self._hosts):
             return ""
@@ -92,14 +96,22 @@ CheckedContext.sslsocket_class = _CheckedSocket
 
 
 def _check(connection: ssl.SSLObject | ssl.SSLSocket) -> None:
-    rules: CertificateRules | None = getattr(connection.context, "rules", None)
+    check_handshake(connection, getattr(connection.context, "rules", None))
+
+
+def check_handshake(connection: ssl.SSLObject | ssl.SSLSocket, rules: CertificateRules | None) -> None:
+    """Check the other side of a connection whose handshake has just ended.
+
+    Raises:
+        ssl.SSLCertVerificationError: its certificates violate ``rules``.
+    """
     if rules is None:
         return
+    has_certificate = connection.getpeercert(binary_form=True) is not None
+    if not has_certificate and connection.context.verify_mode is ssl.CERT_OPTIONAL:
+        return  # a browser; what it may do is checked later
     try:
-        chain = peer_chain(connection)
-        if not chain and connection.context.verify_mode is ssl.CERT_OPTIONAL:
-            return
-        violation = rules.violation(chain)
+        violation = rules.violation(peer_chain(connection) if has_certificate else [])
     except ValueError as error:  # OpenSSL is less strict
         violation = f"a certificate cannot be read: {error}"
     if violation:
@@ -107,7 +119,10 @@ def _check(connection: ssl.SSLObject | ssl.SSLSocket) -> None:
 
 
 def peer_chain(connection: ssl.SSLObject | ssl.SSLSocket) -> list[x509.Certificate]:
-    """The certificates that the other side has sent, its own first. A server also knows them in resumed sessions."""
+    """The certificates that the other side has sent, its own first. A server also knows them in resumed sessions.
+
+    The other side must have sent a certificate. Otherwise Python puts None into the chain, and fails on it.
+    """
     from cryptography import x509
 
     if sys.version_info >= (3, 13):

@@ -29,7 +29,13 @@ from twisted.python.failure import Failure
 
 from twistedkv.protocols.sockets.poller import Poller
 from twistedkv.protocols.sockets.transport import CLOSING, MOVES, OPEN, WRITABLE, DirectTransport, ProtocolFactory
-from twistedkv.protocols.tls.certificates import CertificateRules, CheckedContext, common_name, peer_chain
+from twistedkv.protocols.tls.certificates import (
+    CertificateRules,
+    CheckedContext,
+    check_handshake,
+    common_name,
+    peer_chain,
+)
 from twistedkv.protocols.tls.contexts import (
     CLIENT_ALPN,
     SERVER_ALPN,
@@ -92,8 +98,9 @@ class ReloadingContext(Generic[Context]):
         self._checked_s = -inf
 
     def revoke(self, keys: Iterable[str]) -> None:
-        """Refuse the keys with these IDs from now on, even if they cannot be written to the file of revoked keys."""
+        """Refuse the keys with these IDs from now on, even if the files cannot be written or loaded."""
         self._revoked, self._loaded = frozenset(keys), []
+        self._add_revoked_keys(self._context)
         self.refresh()
 
     def certificates(self) -> Mapping[str, bytes]:
@@ -109,15 +116,18 @@ class ReloadingContext(Generic[Context]):
 
     def _load(self) -> Context:
         context = self._build()
-        if self._revoked and isinstance(context, CheckedContext):
-            context.rules = context.rules or CertificateRules((), (), ())
-            context.rules.revoked_keys |= self._revoked
+        self._add_revoked_keys(context)
         names = (self.config.cert_file, self.config.trusted_ca_file)
         try:
             self._certificates = {name: Path(name).read_bytes() for name in names if name}
         except OSError as error:  # it was there a moment ago
             raise CertificateError(str(error)) from error
         return context
+
+    def _add_revoked_keys(self, context: Context | None) -> None:
+        if self._revoked and isinstance(context, CheckedContext):
+            rules = context.rules or CertificateRules((), (), ())
+            context.rules = rules.with_revoked_keys(self._revoked)
 
     def _reload(self) -> None:
         stamps = self._stamps()  # read first, so that the next check notices a file that changes while we load it
@@ -237,6 +247,7 @@ class TLSTransport(DirectTransport):
         self._tls: ssl.SSLObject | None = None
         self._broken: ssl.SSLError | None = None  # the peer sent an alert or invalid TLS
         self._handshake_timer: IDelayedCall | None = None  # the handshake's timeout; None once the handshake is over
+        self._newer_rules: CertificateRules | None = None  # if the rules have changed since the handshake began
         self._read_record: Callable[[int], bytes]
         self._encrypt: Callable[[Any], int]
 
@@ -265,6 +276,7 @@ class TLSTransport(DirectTransport):
     def _handshake(self, tls: ssl.SSLObject) -> None:
         try:
             tls.do_handshake()
+            check_handshake(tls, self._newer_rules)
         except ssl.SSLWantReadError:
             self._flush()
         except ssl.SSLError as error:
@@ -401,9 +413,22 @@ class TLSTransport(DirectTransport):
             _log.warn("cannot read the subject of a client certificate: {error}", error=error)
             return None
 
+    def enforce(self, rules: CertificateRules) -> None:
+        """Disconnect a peer whose certificates violate ``rules``: now, or at the end of its handshake.
+
+        Raises:
+            ValueError: a certificate cannot be read.
+        """
+        self._newer_rules = rules
+        chain = self.peer_chain()
+        violation = rules.violation(chain) if chain else ""
+        if violation:
+            _log.warn("disconnecting {peer}: {why}", peer=self.getPeer(), why=violation)
+            self.abortConnection()
+
     def peer_chain(self) -> list[x509.Certificate]:
         """The certificates that the peer has sent, its own first; none before the end of the handshake."""
-        return [] if self._tls is None or self._handshake_timer is not None else peer_chain(self._tls)
+        return peer_chain(self._tls) if self._tls is not None and self.certificate else []
 
     def getPeerCertificate(self) -> x509.Certificate | None:
         """The peer's certificate; None unless it was requested and verified, and the handshake is over."""

@@ -2,53 +2,76 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import Any, Final
+from typing import Final
 
 from twisted.internet.interfaces import IReactorTime
-from twisted.internet.task import LoopingCall
 from twisted.logger import Logger
 
-from twistedkv.protocols.tls.certificates import CheckedContext, foreign_issuer
-from twistedkv.protocols.tls.contexts import CertificateError, TLSConfig
+from twistedkv.errors import StoppedError
+from twistedkv.protocols.tls.certificates import CertificateRules, foreign_issuer
+from twistedkv.protocols.tls.contexts import TLSConfig
 from twistedkv.protocols.tls.layer import ServerContext, TLSTransport
+from twistedkv.slices import Steps
+from twistedkv.turns import Slicer
+from twistedkv.waiting.periodic import PeriodicTask
 
 INTERVAL_S: Final = 2.0
 
 _log = Logger()
 
 
-def watch_revocations(
-    context: ServerContext, connections: Callable[[], Iterable[Any]], clock: IReactorTime
-) -> LoopingCall:
-    """Check all connections whenever the revocation list has changed, until the result is stopped.
+class RevocationWatch(PeriodicTask):
+    """Checks all connections whenever the rules for certificates have changed.
 
     Args:
-        context: reads the list.
-        connections: returns the open connections.
+        context: has the rules, and reloads them.
+        connections: returns the open connections, including those whose handshake is not over.
+        slicer: runs the checks, because there may be thousands of certificates to parse.
     """
-    known = context.current()
-    _check_issuer(context.config)
 
-    def check_all() -> None:
-        nonlocal known
-        try:
-            current = context.current()
-        except CertificateError:
-            return  # it is logged, and the old list stays in use
-        if current is not known:
-            known.rules = current.rules  # for handshakes that began before the change
-            known = current
-            _check_issuer(context.config)
-            for connection in list(connections()):
-                if isinstance(connection, TLSTransport):
-                    _check(connection, current)
+    def __init__(
+        self,
+        context: ServerContext,
+        connections: Callable[[], Sequence[TLSTransport]],
+        clock: IReactorTime,
+        slicer: Slicer,
+    ) -> None:
+        super().__init__(clock, INTERVAL_S)
+        self._context = context
+        self._connections = connections
+        self._slicer = slicer
+        self._enforced: CertificateRules | None = None  # all connections comply with these rules
 
-    checking = LoopingCall(check_all)
-    checking.clock = clock
-    checking.start(INTERVAL_S, now=False)
-    return checking
+    def startService(self) -> None:
+        """Start watching.
+
+        Raises:
+            CertificateError: the certificate files cannot be used.
+        """
+        self._enforced = self._context.current().rules
+        _check_issuer(self._context.config)
+        super().startService()
+
+    async def check(self) -> None:
+        """Close the connections that new rules refuse."""
+        rules = self._context.current().rules
+        if rules is None or rules is self._enforced:
+            return
+        with suppress(StoppedError):  # the member is stopping, which closes all connections
+            await self._slicer.run(self._enforce(rules))
+        self._enforced = rules
+        _check_issuer(self._context.config)
+
+    def _enforce(self, rules: CertificateRules) -> Steps[None]:
+        for connection in self._connections():
+            try:
+                connection.enforce(rules)
+            except Exception:  # its certificate may be a revoked one, and the other connections must still be checked
+                _log.failure("closing a connection whose certificate cannot be checked")
+                connection.abortConnection()
+            yield
 
 
 def _check_issuer(config: TLSConfig) -> None:
@@ -62,11 +85,3 @@ def _check_issuer(config: TLSConfig) -> None:
                 issuer=issuer,
                 authorities=config.trusted_ca_file,
             )
-
-
-def _check(connection: TLSTransport, context: CheckedContext) -> None:
-    chain = connection.peer_chain()  # empty during the handshake
-    violation = chain and context.rules and context.rules.violation(chain)
-    if violation:
-        _log.warn("disconnecting {peer}: {why}", peer=connection.getPeer(), why=violation)
-        connection.abortConnection()

@@ -59,9 +59,10 @@ class CertificateTests(SynchronousTestCase):
         ports.serve(table, site, site, Counts())
         return ports
 
-    def send(self, pair: Pair, data: bytes, alpn: str = "http/1.1") -> tuple[Recorder, Wire]:
-        """Connect to the latest port, and send this if the handshake succeeds."""
-        config, client = TLSConfig(str(pair.certificate), str(pair.key), str(self.made.ca.certificate)), Recorder()
+    def send(self, pair: Pair | None, data: bytes, alpn: str = "http/1.1") -> tuple[Recorder, Wire]:
+        """Connect to the latest port, and send this if the handshake succeeds. A browser has no ``pair``."""
+        files = ("", "") if pair is None else (str(pair.certificate), str(pair.key))
+        config, client = TLSConfig(*files, str(self.made.ca.certificate)), Recorder()
         wrap = ClientContext(config, self.reactor, [alpn]).wrap_for("localhost")
         server = self.reactor.tcpServers[-1][1].buildProtocol(None)
         wire = Wire(self.reactor, TLSTransport(client, self.reactor, wrap, HandshakeLimiter()), server)
@@ -124,6 +125,42 @@ class CertificateTests(SynchronousTestCase):
         self.assertEqual(self.ports.certificates(), {read_certificate(ann).public_bytes(DER)})
         renew_certificates(self.home)
         self.assertEqual([bool(self.send(each, PUT)[0].received) for each in (self.made.client, ann)], [False, True])
+
+    def revoke(self, pair: Pair, *connections: tuple[Recorder, Wire]) -> list[bool]:
+        """Revoke a key as a member does. Returns for each connection whether it is closed after the next check."""
+        self.files.revoke([id_of(read_certificate(pair))])
+        self.ports._tls.revoke([id_of(read_certificate(pair))])
+        self.reactor.advance(INTERVAL_S)
+        for _, wire in connections:
+            wire.pump()
+        return [bool(client.lost) for client, _ in connections]
+
+    def test_revocations_beside_a_browser(self) -> None:
+        """Browsers without a certificate neither hinder revocations nor suffer from them."""
+        self.ports = self.listen(replace(tls_for_clients(self.config), admits_browsers=True))
+        ann, bob = (issue_user_certificate(self.home, name) for name in ("ann", "bob"))
+        connections = [self.send(each, PUT) for each in (None, ann, bob)]
+        self.assertEqual(self.revoke(ann, *connections), [False, True, False])
+        self.assertEqual(self.revoke(bob, *connections), [False, True, True])
+        self.assertEqual([bool(self.send(each, PUT)[0].received) for each in (None, ann)], [True, False])
+
+    def test_connection_that_cannot_be_checked(self) -> None:
+        """A connection whose check fails is closed. The others are checked, now and after later revocations."""
+        ann, bob = (issue_user_certificate(self.home, name) for name in ("ann", "bob"))
+        connections = [self.send(each, PUT) for each in (self.made.client, ann, bob)]
+        _, first = connections[0]
+        self.patch(first.server.protocol, "peer_chain", lambda: 1 / 0)
+        self.assertEqual(self.revoke(ann, *connections), [True, True, False])
+        self.assertEqual(self.revoke(bob, *connections), [True, True, True])
+        self.assertEqual(len(self.flushLoggedErrors(ZeroDivisionError)), 1)
+
+    def test_revocation_while_the_files_are_unusable(self) -> None:
+        """A key is also shut out while the member's own certificate cannot be loaded again."""
+        ann = issue_user_certificate(self.home, "ann")
+        connections = [self.send(each, PUT) for each in (self.made.client, ann)]
+        self.made.server.key.write_text("half written")
+        self.assertEqual(self.revoke(ann, *connections), [False, True])
+        self.assertEqual(self.send(ann, PUT)[0].received, b"")
 
     def test_revoked_key_without_the_file(self) -> None:
         """A member that cannot write the file of revoked keys refuses them nevertheless."""

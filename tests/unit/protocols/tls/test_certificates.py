@@ -25,8 +25,9 @@ from twistedkv.protocols.peer import origin
 from twistedkv.protocols.tls.certificates import is_good_for
 from twistedkv.protocols.tls.contexts import CertificateError, TLSConfig
 from twistedkv.protocols.tls.layer import ClientContext, ServerContext
-from twistedkv.protocols.tls.revocation import INTERVAL_S, watch_revocations
+from twistedkv.protocols.tls.revocation import INTERVAL_S, RevocationWatch
 from twistedkv.raft.messages import Message, MessageType
+from twistedkv.turns import Slicer
 
 VOTE = MessageType.VOTE
 
@@ -185,8 +186,9 @@ class RulesTests(SynchronousTestCase):
         clock, warnings = Clock(), logged_warnings(self)
         for issuer, expected in ((authority, 0), (stranger, 1)):
             path.write_bytes(revocation_list(issuer=issuer))
-            watch = watch_revocations(ServerContext(config, clock), list, clock)
-            watch.stop()
+            watch = RevocationWatch(ServerContext(config, clock), list, clock, Slicer(clock))
+            watch.startService()
+            watch.stopService()
             self.assertEqual(len(warnings), expected)
         self.assertIn(f"{path} was issued by CN=Other CA, which is not in {made.ca.certificate}", str(warnings[0]))
 

@@ -1,0 +1,113 @@
+"""The timers of a port's HTTP/2 connections: deadlines of calls, clients that must wait, and keepalive pings.
+
+All connections share one timer of each kind, which is only set while a connection needs it.
+"""
+
+from __future__ import annotations
+
+from math import inf
+from typing import Final, Protocol
+
+from twisted.internet.interfaces import IDelayedCall, IReactorTime
+
+from twistedkv.protocols.http2.limits import WINDOW_S
+from twistedkv.protocols.sockets.sweep import Abortable, sweep
+from twistedkv.protocols.sockets.writebatch import WriteBatch
+
+TICK_S: Final = 0.05  # how often deadlines are checked
+KEEPALIVE_TICK_S: Final = 1.0  # minimum time between keepalive checks
+
+
+class Timed(Abortable, Protocol):
+    """What the timers need of a connection."""
+
+    def expire(self, now_s: float) -> bool:
+        """Check the deadlines of calls and of closing; returns whether to check again."""
+
+    def resume(self) -> None:
+        """Process the data that was held back."""
+
+    def keep_alive(self, now_s: float) -> float:
+        """Ping a silent client, or disconnect it if it did not answer; returns when to check again."""
+
+
+class PortTimers:
+    """Calls the connections of one port when something is due.
+
+    Args:
+        write_batch: sends the output that these calls cause.
+    """
+
+    def __init__(self, clock: IReactorTime, write_batch: WriteBatch) -> None:
+        self._clock = clock
+        self._write_batch = write_batch
+        self.connections: dict[Timed, None] = {}
+        self._held: dict[Timed, None] = {}  # not read until the next window
+        self._ticking: IDelayedCall | None = None
+        self._resuming: IDelayedCall | None = None
+        self._keepalive: IDelayedCall | None = None
+
+    def add(self, connection: Timed) -> None:
+        """Include a connection in all later checks."""
+        self.connections[connection] = None
+
+    def remove(self, connection: Timed) -> None:
+        """Forget a connection that was closed."""
+        self.connections.pop(connection, None)
+        self._held.pop(connection, None)
+
+    def watch_deadlines(self) -> None:
+        """Check deadlines regularly while calls are open."""
+        if self._ticking is None:
+            self._ticking = self._clock.callLater(TICK_S, self._tick)
+
+    def hold(self, connection: Timed) -> None:
+        """Let a client that sends too many control frames wait.
+
+        All such clients are served at the same moments, however many there are, so that others seldom wait for them.
+        """
+        self._held[connection] = None
+        if self._resuming is None:
+            self._resuming = self._clock.callLater(WINDOW_S, self._resume_held)
+
+    def watch_keepalive(self, due_s: float) -> None:
+        """Check for silent clients at ``due_s``, unless an earlier check is scheduled.
+
+        A single timer is enough: all connections have the same interval, so a new one is never due first, and received
+        data only postpones a check. Receiving data therefore costs nothing; the timer calculates which clients are due.
+        """
+        if self._keepalive is None and due_s < inf and self.connections:
+            wait_s = max(due_s - self._clock.seconds(), KEEPALIVE_TICK_S)
+            self._keepalive = self._clock.callLater(wait_s, self._keep_alive)
+
+    def stop(self) -> None:
+        """Cancel all timers."""
+        for timer in (self._ticking, self._keepalive, self._resuming):
+            if timer is not None:
+                timer.cancel()
+        self._ticking = self._keepalive = self._resuming = None
+
+    def _tick(self) -> None:
+        self._ticking = None
+        now_s = self._clock.seconds()
+
+        def expire(connection: Timed) -> None:
+            if connection.expire(now_s):
+                self.watch_deadlines()
+
+        with self._write_batch:
+            sweep(self.connections, expire)
+
+    def _resume_held(self) -> None:
+        self._resuming = None
+        held, self._held = self._held, {}
+        with self._write_batch:
+            sweep(held, lambda connection: connection.resume())
+
+    def _keep_alive(self) -> None:
+        self._keepalive = None
+        now_s = self._clock.seconds()
+        dues_s: list[float] = []
+        with self._write_batch:
+            sweep(self.connections, lambda connection: dues_s.append(connection.keep_alive(now_s)))
+        self.watch_keepalive(min(dues_s, default=inf))
