@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import os
 import stat
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import BinaryIO, Final
 
 from twisted.logger import Logger
 
@@ -42,21 +43,67 @@ def opener(path: str, flags: int) -> int:
     return os.open(path, flags, 0o600)
 
 
+@contextmanager
+def creating(path: Path, mode: int = 0o600) -> Iterator[BinaryIO]:
+    """Open a new file. Its content is durable at the end of the block. If the block fails, the file is deleted.
+
+    Args:
+        mode: the umask applies to it.
+
+    Raises:
+        FileExistsError: the name is in use, even if only by a symbolic link.
+    """
+    file = open(path, "xb", opener=partial(os.open, mode=mode))  # noqa: SIM115 - another's file must not be deleted
+    try:
+        with file:
+            yield file
+            file.flush()
+            os.fsync(file.fileno())
+    except BaseException:
+        path.unlink(missing_ok=True)
+        raise
+
+
+@contextmanager
+def replacing(path: Path, temporary: Path) -> Iterator[BinaryIO]:
+    """Open a private file that replaces ``path`` atomically and durably, unless the block fails.
+
+    Args:
+        temporary: its name until then, in the same directory; see :func:`creating`.
+    """
+    with creating(temporary) as file:
+        yield file
+    try:
+        temporary.replace(path)
+    except BaseException:
+        temporary.unlink(missing_ok=True)
+        raise
+    sync_directory(path.parent)
+
+
+def set_access(file: BinaryIO, mode: int, owner: tuple[int, int] | None) -> None:
+    """Set the mode of an open file. ``owner`` is a user and a group, which are set as far as permitted.
+
+    It takes no name, because if root does this in a user's directory, that user could put a link there first.
+    """
+    file.flush()  # a later write would clear the bits for setuid and setgid
+    if owner is not None:
+        user, group = owner
+        # Only root can change the user. In a container that lacks one of the IDs, the error is EINVAL.
+        with suppress(OSError):
+            os.fchown(file.fileno(), -1, group)
+        with suppress(OSError):
+            os.fchown(file.fileno(), user, -1)
+    os.fchmod(file.fileno(), mode)
+
+
 def replace_file(path: Path, content: bytes, mode: int = 0o600, owner: tuple[int, int] | None = None) -> None:
-    """Replace a file atomically and durably. ``owner`` is a user and a group, which are set as far as permitted."""
+    """Replace a file atomically and durably. For ``mode`` and ``owner``, see :func:`set_access`."""
     temporary = path.with_name(path.name + ".new")
     temporary.unlink(missing_ok=True)  # left by a crash
-    with open(temporary, "xb", opener=opener) as file:
+    with replacing(path, temporary) as file:
         file.write(content)
-        file.flush()
-        # Not by name: if root does this in a user's directory, that user could put a link there first.
-        for user, group in ((-1, owner[1]), (owner[0], -1)) if owner else ():  # only root can change the user
-            with suppress(OSError):  # EINVAL in a container that lacks this ID
-                os.fchown(file.fileno(), user, group)
-        os.fchmod(file.fileno(), mode)
-        os.fsync(file.fileno())
-    temporary.replace(path)
-    sync_directory(path.parent)
+        set_access(file, mode, owner)
 
 
 def keep_private(path: Path) -> None:

@@ -32,19 +32,10 @@ def open_output(name: str) -> Iterator[BinaryIO]:
         return
     if path.is_dir():  # fail before the work, not after it
         raise IsADirectoryError(errno.EISDIR, os.strerror(errno.EISDIR), name)
-    from twistedkv.privatefiles import opener, sync_directory  # slow to import
+    from twistedkv.privatefiles import replacing  # slow to import
 
-    part = Path(f"{name}.{os.getpid()}.part")
-    with open(part, "xb", opener=opener) as file:
-        try:
-            yield file
-            file.flush()
-            os.fsync(file.fileno())
-            part.replace(path)
-        except BaseException:
-            part.unlink(missing_ok=True)
-            raise
-    sync_directory(path.parent)
+    with replacing(path, Path(f"{name}.{os.getpid()}.part")) as file:
+        yield file
 
 
 @contextmanager

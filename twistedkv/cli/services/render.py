@@ -37,7 +37,7 @@ from twistedkv.client.concurrency.checks import in_thread
 from twistedkv.client.kv.instances import log_malformed
 from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import KVError
-from twistedkv.privatefiles import sync_directory
+from twistedkv.privatefiles import creating, set_access, sync_directory
 from twistedkv.reactor import Reactor
 from twistedkv.waiting.deferreds import first_of
 
@@ -115,15 +115,10 @@ class Output:
         """Write the new file, with the owner and the mode of the old one."""
         old = self.path.stat() if self.path.exists() else None
         self._new.unlink(missing_ok=True)
-        with open(self._new, "xb", opener=partial(os.open, mode=0o600 if old else 0o666)) as file:
-            if old:
-                with suppress(PermissionError):  # only root may do the second
-                    os.fchown(file.fileno(), -1, old.st_gid)
-                    os.fchown(file.fileno(), old.st_uid, -1)
-                os.fchmod(file.fileno(), stat.S_IMODE(old.st_mode))
+        with creating(self._new, 0o600 if old else 0o666) as file:
             file.write(content)
-            file.flush()
-            os.fsync(file.fileno())
+            if old:
+                set_access(file, stat.S_IMODE(old.st_mode), (old.st_uid, old.st_gid))
 
     async def _run(self, what: str, arguments: Sequence[str]) -> None:
         program = Program(self.reactor, arguments, {})
@@ -233,7 +228,10 @@ async def _follow(channel: Channel, template: Path, file: Output, settle_s: floa
 async def _until_edited(reactor: Reactor, template: Path, stamp: object) -> None:
     """Wait until the file has changed, and then stayed the same for a moment: an editor may still be writing it."""
     last = stamp
-    while (now := _stamp(template)) == stamp or now != last:
+    while True:
+        now = _stamp(template)
+        if now != stamp and now == last:
+            return
         last = now
         await deferLater(reactor, _TEMPLATE_CHECK_S)
 
