@@ -15,8 +15,9 @@ from cryptography import x509
 from twistedkv.admin.probe import Metrics, Probe, probe, standby_state
 from twistedkv.admin.servers import ClusterStatus, ask_all, get_cluster_status
 from twistedkv.client import methods
-from twistedkv.client.transport.channel import SERVER_FAILED, Channel
+from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.endpoints import Endpoint
+from twistedkv.client.transport.retry import SERVER_FAILED
 from twistedkv.config.joining import is_replica
 from twistedkv.errors import KVError
 from twistedkv.pb import rpc_pb2 as pb

@@ -18,7 +18,7 @@ from twisted.python.failure import Failure
 
 from twistedkv.cli.failures import CommandError
 from twistedkv.reactor import Reactor
-from twistedkv.waiting.deferreds import first_of
+from twistedkv.waiting.deferreds import DeferredGroup, first_of
 
 KILL_AFTER_S: Final = 5
 STOP_SIGNALS: Final = (signal.SIGTERM, signal.SIGINT, signal.SIGQUIT)
@@ -69,7 +69,7 @@ class Program(ProcessProtocol):
     def __init__(self, reactor: Reactor, arguments: Sequence[str], environment: Mapping[str, str]) -> None:
         self.status: int | None = None
         self._reactor = reactor
-        self._waiting: list[Deferred[int]] = []
+        self._waiting = DeferredGroup[int]()
         path, variables = find_program(arguments[0]), {**os.environ, **environment}
         if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN:  # by nohup, which Twisted would undo
             path, arguments = "/bin/sh", ["sh", "-c", 'trap "" HUP; exec "$@"', "sh", path, *arguments[1:]]
@@ -79,9 +79,7 @@ class Program(ProcessProtocol):
         """Fires with the status. May be cancelled."""
         if self.status is not None:
             return succeed(self.status)
-        waiting: Deferred[int] = Deferred(self._waiting.remove)
-        self._waiting.append(waiting)
-        return waiting
+        return self._waiting.add()
 
     def signal(self, number: int) -> None:
         """Send a signal to the program, unless it has ended."""
@@ -112,8 +110,7 @@ class Program(ProcessProtocol):
         self.status = 0
         if isinstance(error, ProcessTerminated):
             self.status = error.exitCode if error.signal is None else 128 + error.signal
-        while self._waiting:
-            self._waiting.pop(0).callback(self.status)
+        self._waiting.fire(self.status)
 
 
 class SignalInbox:

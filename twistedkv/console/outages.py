@@ -6,8 +6,9 @@ from contextlib import suppress
 from typing import Final
 
 from twistedkv.client import methods
-from twistedkv.client.transport.channel import SERVER_FAILED, Channel
+from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.endpoints import ConnectError
+from twistedkv.client.transport.retry import SERVER_FAILED
 from twistedkv.errors import KVError
 from twistedkv.pb.rpc_pb2 import StatusRequest
 

@@ -14,8 +14,9 @@ from twisted.internet.task import deferLater
 
 from twistedkv.admin.servers import ClusterStatus, get_cluster_status
 from twistedkv.client import methods
-from twistedkv.client.transport.channel import SERVER_FAILED, Channel
+from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.endpoints import Endpoint
+from twistedkv.client.transport.retry import SERVER_FAILED
 from twistedkv.config.joining import is_replica, replica_name
 from twistedkv.errors import (
     Code,

@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Sequence
-from contextlib import suppress
 
 from twisted.internet.defer import Deferred
+from twisted.python.failure import Failure
 
 from twistedkv.client.concurrency.mirror import Mirror
 from twistedkv.client.kv.changes import Change
 from twistedkv.client.kv.instances import SERVICES, Instance, log_malformed
 from twistedkv.client.transport.channel import Channel
 from twistedkv.pb.keys import as_bytes
+from twistedkv.waiting.deferreds import DeferredGroup
 
 
 class Catalog:
@@ -29,7 +29,7 @@ class Catalog:
         self._services: dict[str, dict[bytes, Instance]] = {}
         self._sorted: dict[str, Sequence[Instance]] = {}
         self._indexes: dict[str, int] = {}
-        self._waiting: defaultdict[str, list[Deferred[None]]] = defaultdict(list)
+        self._waiting: dict[str, DeferredGroup[None]] = {}  # by service
 
     def load(self) -> None:
         """Take over what the mirror has read first."""
@@ -53,16 +53,15 @@ class Catalog:
 
     def when_changed(self, service: str) -> Deferred[None]:
         """Fires after the next change of a service. May be cancelled."""
+        group = self._waiting.setdefault(service, DeferredGroup())
 
-        def forget(_: object) -> None:
-            with suppress(ValueError):
-                self._waiting[service].remove(waiting)
-            if not self._waiting[service]:
+        def forget(cancellation: Failure) -> Failure:
+            """Clients choose the names, so empty groups must not pile up."""
+            if not group and self._waiting.get(service) is group:
                 del self._waiting[service]
+            return cancellation
 
-        waiting: Deferred[None] = Deferred(forget)
-        self._waiting[service].append(waiting)
-        return waiting
+        return group.add().addErrback(forget)
 
     def _changed(self, change: Change) -> None:
         if not self.is_loaded:
@@ -81,14 +80,9 @@ class Catalog:
             instances[key] = new
         if new != old:  # after an outage, an instance is put again with a new lease
             self._indexes[service] = change.revision
-            if waiting := self._waiting.pop(service, None):
-                self._clock.callLater(0, _wake, waiting)  # after the other changes of this transaction
+            waiting = self._waiting.pop(service, None)
+            if waiting:
+                self._clock.callLater(0, waiting.fire, None)  # after the other changes of this transaction
         if not instances:
             del self._services[service]
             self._indexes.pop(service, None)
-
-
-def _wake(waiting: list[Deferred[None]]) -> None:
-    for each in waiting:
-        if not each.called:  # it may have been cancelled since the change
-            each.callback(None)

@@ -18,14 +18,13 @@ from twistedkv.cli.terminal import printable
 from twistedkv.client.kv.rangereader import RangeReader
 from twistedkv.client.kv.watcher import Watcher
 from twistedkv.client.transport.channel import Channel
-from twistedkv.client.transport.endpoints import ConnectError
-from twistedkv.client.transport.retry import LASTING
 from twistedkv.errors import KVError
 from twistedkv.pb.keys import prefix_range
 from twistedkv.pb.rpc_pb2 import WatchCreateRequest
 from twistedkv.waiting.deferreds import first_of
+from twistedkv.waiting.repeatederror import RepeatedError
 
-MAX_SETTLE_S: Final = 5.0  # keys that never come to rest are used after so long, or after four times --settle
+MAX_SETTLE_S: Final = 5.0  # keys that keep changing are used after this time, or four times --settle if that is longer
 _PAUSES_S: Final = (1.0, 2.0, 4.0, 8.0, 15.0)  # before each further attempt
 
 
@@ -33,7 +32,8 @@ class Wait(Duration):
     """A duration that is not negative."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
-        if (seconds := super().convert(value, param, ctx)) < 0:
+        seconds = super().convert(value, param, ctx)
+        if seconds < 0:
             self.fail(f"{value!r} is negative", param, ctx)
         return seconds
 
@@ -67,7 +67,7 @@ program_argument = click.argument("program", nargs=-1, metavar="[-- PROGRAM...]"
 
 def say(text: object) -> None:
     """Print one line on standard error, which the program may share."""
-    with suppress(OSError):  # whatever read it has ended, which must not end a registration
+    with suppress(OSError):  # the reader of standard error has exited; that must not end a registration
         click.echo(f"tkv: {printable(' '.join(str(text).split()).encode(errors='replace'))}", err=True)
 
 
@@ -103,7 +103,8 @@ class Reading:
 
     async def read(self, name: bytes, is_prefix: bool) -> dict[bytes, bytes]:
         """The value of one key, or those of all keys with a prefix."""
-        if (found := self.known(name, is_prefix)) is None:
+        found = self.known(name, is_prefix)
+        if found is None:
             reader = RangeReader(self._channel, name, self._revision, is_prefix=is_prefix)
             found = {pair.key: pair.value async for page in reader.pages() for pair in page}
             self._read[name, is_prefix], self._revision = found, reader.revision
@@ -114,7 +115,8 @@ class Reading:
         if (name, is_prefix) in self._read:
             return self._read[name, is_prefix]
         for length in range(len(name) + 1):
-            if (around := self._read.get((name[:length], True))) is not None:
+            around = self._read.get((name[:length], True))
+            if around is not None:
                 if is_prefix:
                     return {key: value for key, value in around.items() if key.startswith(name)}
                 return {name: around[name]} if name in around else {}
@@ -156,23 +158,18 @@ class Attempts:
 
     def __init__(self) -> None:
         self._failures = 0
-        self._last = ""
+        self._error = RepeatedError()
 
     def failed(self, error: Exception, consequence: str) -> float:
         """Returns the pause before the next attempt."""
-        if str(error) != self._last:
-            self._last = str(error)
+        if self._error.is_new(error):
             say(f"{error}; {consequence}")
         self._failures += 1
-        pauses_s = _PAUSES_S[:1] if isinstance(error, KVError) else _PAUSES_S  # an outage costs nobody anything
-        return pauses_s[min(self._failures, len(pauses_s)) - 1]
+        if isinstance(error, KVError):
+            return _PAUSES_S[0]  # such an attempt only reads keys, and runs no program, so it is repeated soon
+        return _PAUSES_S[min(self._failures, len(_PAUSES_S)) - 1]
 
     def succeeded(self) -> None:
         """The next failure is new."""
-        self._failures, self._last = 0, ""
-
-
-def is_outage(error: Exception) -> bool:
-    """Whether the error passes when the cluster is back."""
-    is_wrong = isinstance(error, ConnectError) and error.permanent
-    return isinstance(error, KVError) and error.code not in LASTING and not is_wrong
+        self._failures = 0
+        self._error.clear()

@@ -25,7 +25,6 @@ from twistedkv.cli.services.following import (
     Attempts,
     Reading,
     Wait,
-    is_outage,
     log_to_terminal,
     program_argument,
     say,
@@ -36,6 +35,7 @@ from twistedkv.cli.session import connected
 from twistedkv.client.concurrency.checks import in_thread
 from twistedkv.client.kv.instances import log_malformed
 from twistedkv.client.transport.channel import Channel
+from twistedkv.client.transport.retry import is_lasting
 from twistedkv.errors import KVError
 from twistedkv.privatefiles import creating, set_access, sync_directory
 from twistedkv.reactor import Reactor
@@ -217,7 +217,7 @@ async def _follow(channel: Channel, template: Path, file: Output, settle_s: floa
                 say(f"wrote {file.path}")
             attempts.succeeded()
         except (CommandError, KVError, OSError) as error:
-            if isinstance(error, KVError) and not (has_read or is_outage(error)):
+            if isinstance(error, KVError) and is_lasting(error) and not has_read:
                 raise
             problem = CommandError(file_error(error)) if isinstance(error, OSError) else error
             waits.append(deferLater(channel.reactor, attempts.failed(problem, "will try again")))

@@ -19,12 +19,13 @@ from twistedkv.client.blocking.thread import LoopThread
 from twistedkv.client.client import Client
 from twistedkv.client.concurrency.decoded import Decoding
 from twistedkv.client.concurrency.election import Election, NotElectedError
-from twistedkv.client.concurrency.leading import RESTART_S, Leading, is_outage, log_restart
+from twistedkv.client.concurrency.leading import RESTART_S, Leading, log_restart
 from twistedkv.client.concurrency.lease import Lease
 from twistedkv.client.concurrency.lock import Lock
 from twistedkv.client.concurrency.mirror import Mirror, log_failed_callback
 from twistedkv.client.concurrency.registration import Registration
 from twistedkv.client.kv.changes import Change, Changes
+from twistedkv.client.transport.retry import is_outage
 from twistedkv.errors import KVError
 from twistedkv.pb.kv_pb2 import KeyValue
 from twistedkv.pb.rpc_pb2 import Compare

@@ -14,9 +14,8 @@ from twistedkv.client.awaitable import call_async, is_cancellation, returns_defe
 from twistedkv.client.concurrency.contender import until_deleted
 from twistedkv.client.concurrency.election import Election, NotElectedError
 from twistedkv.client.concurrency.task import LeasedTask
-from twistedkv.client.transport.channel import SERVER_FAILED, Channel
-from twistedkv.client.transport.endpoints import ConnectError
-from twistedkv.client.transport.retry import LASTING
+from twistedkv.client.transport.channel import Channel
+from twistedkv.client.transport.retry import LASTING, is_outage
 from twistedkv.errors import KVError
 from twistedkv.pb.keys import as_bytes, created_at
 from twistedkv.pb.rpc_pb2 import Compare
@@ -155,14 +154,10 @@ class Leading(LeasedTask):
         await super()._clean_up()
 
     def _current(self) -> Election:
-        if self._election is None or not self._lease.is_alive:
+        election = self._election  # read once, because the blocking client calls this from other threads
+        if election is None or not self._lease.is_alive:
             raise NotElectedError
-        return self._election
-
-
-def is_outage(error: KVError) -> bool:
-    """Whether a call has failed because no server answers at the moment."""
-    return error.code in SERVER_FAILED and not (isinstance(error, ConnectError) and error.permanent)
+        return election
 
 
 def log_restart(error: KVError) -> None:

@@ -14,9 +14,9 @@ from twisted.python.failure import Failure
 from twistedkv.client.awaitable import is_cancellation, returns_deferred
 from twistedkv.client.concurrency.lease import Lease
 from twistedkv.client.transport.channel import Channel
-from twistedkv.client.transport.endpoints import ConnectError
-from twistedkv.client.transport.retry import LASTING
+from twistedkv.client.transport.retry import is_lasting
 from twistedkv.errors import Code, KVError
+from twistedkv.waiting.deferreds import DeferredGroup
 
 _FIRST_PAUSE_S: Final = 0.1  # after a failed attempt; doubled each time
 _LONGEST_PAUSE_S: Final = 2.0
@@ -42,7 +42,7 @@ class PersistentTask(ABC):
         self._begun = False
         self._has_tried = False  # an attempt has succeeded or failed
         self._failure: Failure | None = None  # why the work has ended, if it has
-        self._waiting: list[Deferred[None]] = []
+        self._waiting = DeferredGroup[None]()  # for the next change
         self._pause_s = 0.0
         self._last_error: KVError | None = None
 
@@ -127,7 +127,7 @@ class PersistentTask(ABC):
     def _ends_with(self, error: KVError) -> bool:
         if self._begun:
             return error.code == Code.CANCELLED
-        return error.code in LASTING or (isinstance(error, ConnectError) and error.permanent)
+        return is_lasting(error)
 
     def _succeeded(self) -> None:
         if self._last_error is not None:
@@ -138,7 +138,7 @@ class PersistentTask(ABC):
 
     def _ended(self, failure: Failure) -> None:
         self._failure = failure
-        if not (is_cancellation(failure) or self._waiting):  # whoever waits gets the error itself
+        if not (is_cancellation(failure) or self._waiting):  # a waiting caller gets the error instead
             _log.error("cannot {what}: {error}", what=self._what, error=failure.value)
         self._notify()
 
@@ -151,14 +151,10 @@ class PersistentTask(ABC):
         while not holds():
             if self._failure is not None:
                 self._failure.raiseException()
-            change: Deferred[None] = Deferred(self._waiting.remove)
-            self._waiting.append(change)
-            await change
+            await self._waiting.add()
 
     def _notify(self) -> None:
-        waiting, self._waiting = self._waiting, []
-        for each in waiting:
-            each.callback(None)
+        self._waiting.fire(None)
 
 
 class LeasedTask(PersistentTask):

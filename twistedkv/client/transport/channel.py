@@ -18,7 +18,7 @@ from twistedkv.client.transport.clock import steady
 from twistedkv.client.transport.connection import GrpcClient, SecuringContext, connect
 from twistedkv.client.transport.endpoints import ConnectError, Endpoint, SettingNames
 from twistedkv.client.transport.renewal import Renewal
-from twistedkv.client.transport.retry import WRONG_SERVER, has_done_nothing
+from twistedkv.client.transport.retry import SERVER_FAILED, WRONG_SERVER, has_done_nothing
 from twistedkv.client.transport.stream import StreamingCall
 from twistedkv.errors import (
     AuthNotEnabledError,
@@ -47,7 +47,7 @@ CONNECT_TIMEOUT_S: Final = 2.0
 PING_INTERVAL_S: Final = 10.0  # the minimum of grpc-go, which raises etcdctl's 2 s to it
 PING_TIMEOUT_S: Final = 6.0
 
-SERVER_FAILED: Final = (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED)  # another one may work
+
 _FIRST_PAUSE_S: Final = 0.025  # after a round of all endpoints; doubled each time
 _LONGEST_PAUSE_S: Final = 1.0
 # The server has a newer token for us, or none. Source: etcd client/v3/retry_interceptor.go

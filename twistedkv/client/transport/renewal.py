@@ -14,10 +14,12 @@ from pathlib import Path
 from time import time as wall_time  # noqa: TID251 - it is compared with the time of a file
 from typing import TYPE_CHECKING, Final, Protocol
 
-from twistedkv.errors import Code, KVError
+from twistedkv.client.transport.retry import is_outage
+from twistedkv.errors import KVError
 from twistedkv.pb.certificates_pb2 import RenewRequest, RenewResponse
 from twistedkv.pb.methods import RENEW, Method, Q, R
 from twistedkv.protocols.tls.contexts import TLSConfig
+from twistedkv.waiting.repeatederror import RepeatedError
 
 if TYPE_CHECKING:
     from twisted.internet.defer import Deferred
@@ -62,7 +64,7 @@ class Renewal:
         self._timer: IDelayedCall | None = None
         self._looking: Deferred[None] | None = None
         self._is_stopped = False
-        self._warned = ""
+        self._error = RepeatedError()
 
     def start(self) -> None:
         """Begin to renew automatically, if the certificate is marked. Call it when there is a connection."""
@@ -115,10 +117,11 @@ class Renewal:
             if is_check_due(self._files):
                 await self.renew()
                 check_file(self._files.cert_file).touch()
+                self._error.clear()
         except (KVError, OSError, ValueError) as error:
-            is_outage = isinstance(error, KVError) and error.code in (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED)
-            if not is_outage and self._warned != str(error):
-                self._warned = str(error)
+            if isinstance(error, KVError) and is_outage(error):
+                return
+            if self._error.is_new(error):
                 Logger().warn("cannot renew {file}: {error}", file=self._files.cert_file, error=error)
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from twistedkv.client.transport.endpoints import ConnectError
 from twistedkv.errors import (
     Code,
     KVError,
@@ -33,10 +34,22 @@ _NOT_PROCESSED: Final = (REFUSED, "etcdserver: not capable")
 _TRANSIENT: Final = (Code.UNAVAILABLE, Code.INTERNAL)
 
 
+SERVER_FAILED: Final = (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED)  # another server may work
+
 LASTING: Final = frozenset(
     {Code.INVALID_ARGUMENT, Code.PERMISSION_DENIED, Code.UNAUTHENTICATED, Code.UNIMPLEMENTED, Code.CANCELLED}
 )
 """Errors that only a change of the program or of its permissions can end. CANCELLED: the client was closed."""
+
+
+def is_lasting(error: KVError) -> bool:
+    """Whether waiting does not help, because the request, the permissions, a certificate or a URL is wrong."""
+    return error.code in LASTING or (isinstance(error, ConnectError) and error.permanent)
+
+
+def is_outage(error: KVError) -> bool:
+    """Whether a call has failed because no server answers at the moment."""
+    return error.code in SERVER_FAILED and not is_lasting(error)
 
 
 def is_transient(error: KVError) -> bool:

@@ -13,7 +13,8 @@ from twisted.internet.task import deferLater
 from twistedkv.client import methods
 from twistedkv.client.kv.history import oldest_revision
 from twistedkv.client.kv.watcher import Watcher, cancel_error
-from twistedkv.client.transport.channel import SERVER_FAILED, Channel
+from twistedkv.client.transport.channel import Channel
+from twistedkv.client.transport.retry import SERVER_FAILED
 from twistedkv.console.encoding import base64_of, number_of, preview_of
 from twistedkv.console.outages import describe_failure
 from twistedkv.console.permissions import readable_ranges
