@@ -10,7 +10,7 @@ import click
 from twistedkv.cli.admin.certs import load_certificates, subject_text
 from twistedkv.cli.command import Command, Group, settings
 from twistedkv.cli.connections.invited import accept, invitation_in
-from twistedkv.cli.connections.target import get_profile, load_profiles, run_password_command, save_profiles
+from twistedkv.cli.connections.target import ask_password_command, get_profile, load_profiles, save_profiles
 from twistedkv.cli.failures import CommandError, Status, as_command_error
 from twistedkv.cli.options import Settings
 from twistedkv.cli.session import open_channel, process_reactor, run_reactor
@@ -139,7 +139,7 @@ class _Login:
             if not chosen.user:
                 chosen.user = _prompt("User", "authentication is enabled; specify --user")
             if self._password_command:
-                chosen.password = run_password_command(self._password_command)
+                chosen.password = ask_password_command(self._password_command)
             name, colon, password = chosen.user.partition(":")
             if chosen.password is None and not colon:
                 chosen.password = _prompt("Password", "a password is required; specify --password", hide=True)

@@ -38,7 +38,7 @@ def _with_status() -> Iterator[None]:
 
 load_profiles = _with_status()(stored.load_profiles)
 get_profile = _with_status()(Profiles.get)
-run_password_command = _with_status()(stored.run_password_command)
+ask_password_command = _with_status()(stored.ask_password_command)
 
 
 class Target(finding.Target):

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import os
 import re
-import signal
 import socket
 import ssl
 import subprocess
@@ -16,7 +15,7 @@ from functools import cached_property
 from http.client import HTTPConnection, HTTPSConnection
 from inspect import isawaitable, iscoroutinefunction
 from threading import Thread
-from typing import Any, TypeVar
+from typing import Any, Final, TypeVar
 from urllib.parse import urlsplit, urlunsplit
 
 from twisted.internet.defer import CancelledError, Deferred, TimeoutError
@@ -26,8 +25,11 @@ from twisted.python.failure import Failure
 
 from twistedkv.client.awaitable import call_async
 from twistedkv.reactor import Reactor
+from twistedkv.waiting.commands import run_command
 
 T = TypeVar("T")
+
+_NOT_FOUND_STATUS: Final = 127  # of a shell
 
 _log = Logger()
 
@@ -112,17 +114,15 @@ class Check:
         return True
 
     def _run_command(self, command: str) -> bool:
-        nothing = subprocess.DEVNULL
-        with subprocess.Popen(
-            command, shell=True, stdin=nothing, stdout=nothing, stderr=nothing, process_group=0
-        ) as run:
-            with suppress(subprocess.TimeoutExpired):
-                if run.wait(self.timeout_s):
-                    advice = "; there is no such command, and a URL begins with http:// or tcp://"
-                    raise OSError(f"exit status {run.returncode}{advice * (run.returncode == 127)}")
-                return True
-            os.killpg(run.pid, signal.SIGKILL)
-        raise TimeoutError
+        try:
+            status = run_command(["/bin/sh", "-c", command], timeout_s=self.timeout_s).returncode
+        except subprocess.TimeoutExpired:
+            raise TimeoutError from None
+        if status == _NOT_FOUND_STATUS:
+            raise OSError(f"exit status {status}; there is no such command, and a URL begins with http:// or tcp://")
+        if status:
+            raise OSError(f"exit status {status}")
+        return True
 
 
 def _is_connected_to_itself(port: socket.socket) -> bool:

@@ -47,8 +47,11 @@ class Profiles:
         return self.saved[name]
 
 
-def run_password_command(command: str) -> str | None:
-    """The password that a profile's shell command prints; None without a command."""
+def ask_password_command(command: str) -> str | None:
+    """The password that a profile's shell command prints; None without a command.
+
+    The command may ask the user, as a password manager does. So it keeps the terminal, and has no time limit.
+    """
     if not command:
         return None
     import subprocess  # slow to import, and seldom needed

@@ -9,7 +9,7 @@ from typing import Final, Self
 
 from twistedkv.client.finding.certificates import certificates_for
 from twistedkv.client.finding.choices import PREFIXES, Choices, SetupError
-from twistedkv.client.finding.profiles import LOCAL, Profile, load_profiles, run_password_command
+from twistedkv.client.finding.profiles import LOCAL, Profile, ask_password_command, load_profiles
 from twistedkv.client.methods import API_VERSION
 from twistedkv.client.transport.endpoints import LOOPBACK_HOSTS, Endpoint
 from twistedkv.protocols.grpc.client import Metadata
@@ -114,7 +114,7 @@ def _apply(profile: Profile, settings: Choices) -> None:
         if value and name not in given and name not in ("password", "password_command"):
             setattr(settings, name, value)
     if "user" not in given and "password" not in given and profile.user:
-        settings.password = profile.password or run_password_command(profile.password_command)
+        settings.password = profile.password or ask_password_command(profile.password_command)
 
 
 def use_own_certificates(settings: Choices) -> None:
