@@ -2,22 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, AsyncIterator, Sequence
+from collections.abc import AsyncGenerator, Sequence
+from contextlib import aclosing
 from dataclasses import dataclass
 from datetime import datetime
-from typing import Final
-
-from twisted.internet.task import LoopingCall
 
 from twistedkv.client import methods
+from twistedkv.client.kv.replay import replay
 from twistedkv.client.kv.times import known_times
 from twistedkv.client.kv.watcher import Watcher
 from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import CompactedError
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.kv_pb2 import Event
-
-_PROGRESS_INTERVAL_S: Final = 0.1  # the server ignores requests while the watch is catching up
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,7 +48,7 @@ class KeyHistory:
     async def pages(self) -> AsyncGenerator[Sequence[KeyRevision], None]:
         """The revisions that are left, oldest first."""
         now = await self._get(0)
-        newest = now.kvs[0].mod_revision if now.kvs else 0
+        last = now.kvs[0].mod_revision if now.kvs else now.header.revision
         try:
             base = await self._get(1)
         except CompactedError:
@@ -59,8 +56,10 @@ class KeyHistory:
             base = await self._get(self.compacted)
         if base.kvs:
             yield await self._with_times([Event(kv=pair) for pair in base.kvs])
-        async for events in self._changes(max(self.compacted, 1) + 1, now.header.revision, newest):
-            yield await self._with_times(events)
+        request = pb.WatchCreateRequest(key=self._key, start_revision=max(self.compacted, 1) + 1)
+        async with aclosing(replay(self._channel, request, last, has_event_at_last=bool(now.kvs))) as pages:
+            async for events in pages:
+                yield await self._with_times(events)
 
     async def _get(self, revision: int) -> pb.RangeResponse:
         return await self._channel.unary(methods.RANGE, pb.RangeRequest(key=self._key, revision=revision))
@@ -72,32 +71,6 @@ class KeyHistory:
             page.append(KeyRevision(event, times.get(event.kv.mod_revision), self._last_value))
             self._last_value = event.kv.value
         return page
-
-    async def _changes(self, start: int, end: int, newest: int) -> AsyncIterator[Sequence[Event]]:
-        """The changes from revision ``start`` to ``end``, by a watch.
-
-        The last one was at ``newest``, which is 0 if the key has been deleted.
-        """
-        if start > end or 0 < newest < start:
-            return  # a watch would wait for the next change
-        watcher = Watcher(self._channel, pb.WatchCreateRequest(key=self._key, start_revision=start))
-        requesting = LoopingCall(watcher.request_progress)
-        requesting.clock = self._channel.reactor
-        try:
-            async for response in watcher:
-                if events := [event for event in response.events if event.kv.mod_revision <= end]:
-                    yield events
-                seen = response.events[-1].kv.mod_revision if response.events else 0
-                if seen >= end or (newest and seen >= newest):
-                    break
-                if response.created:
-                    requesting.start(_PROGRESS_INTERVAL_S)
-                elif not response.events and response.header.revision >= end and not newest:
-                    break
-        finally:
-            if requesting.running:
-                requesting.stop()
-            watcher.cancel()
 
 
 async def oldest_revision(channel: Channel, key: bytes, range_end: bytes = b"") -> int:

@@ -5,15 +5,17 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections import Counter, deque
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import aclosing
+from dataclasses import dataclass, field
 from itertools import takewhile
 from typing import Any, Final, NamedTuple
 
-from twisted.internet.task import LoopingCall
+from twisted.internet.defer import Deferred, TimeoutError
 
 from twistedkv.client import methods
 from twistedkv.client.kv.history import KeyRevision
+from twistedkv.client.kv.replay import replay
 from twistedkv.client.kv.times import known_times
-from twistedkv.client.kv.watcher import Watcher, cancel_error
 from twistedkv.client.transport.channel import Channel
 from twistedkv.console.encoding import base64_of, bytes_of, number_of, preview_of
 from twistedkv.console.permissions import readable_ranges
@@ -28,17 +30,26 @@ _WINDOWS: Final = (SHOWN, 100, 1000, 10_000)  # how many revisions are read, unt
 _FARTHER: Final = (30_000, 100_000, 300_000, 1_000_000)  # if the server filters the events
 _WIDENING_S: Final = 1.0  # after this time, no larger window is begun
 _TIMEOUT_S: Final = 5.0
-_PROGRESS_INTERVAL_S: Final = 0.05  # the server ignores requests while the watch is catching up
 _LISTED: Final = 3  # keys; if a revision changes more of them in the same way, they get one line together
 SAMPLED: Final = 500  # events at each end of a revision; to look at a million would stall a member
 
 
 class Revision(NamedTuple):
-    """The events of a revision, but for the number of ``omitted`` ones in the middle."""
+    """The events of a revision. Of a large one, only those at both ends are kept; ``omitted`` counts the others."""
 
     number: int
     events: Sequence[Event]
     omitted: int
+
+
+@dataclass(slots=True)
+class _Group:
+    """The keys that one revision has changed in the same way."""
+
+    revision: int
+    change: str  # see KeyRevision.change
+    omitted: int  # keys that are not in ``events``
+    events: list[Event] = field(default_factory=list)
 
 
 class _TooSlowError(KVError):
@@ -57,26 +68,45 @@ async def read_latest(session: Session, parameters: Mapping[str, Any]) -> object
     ranges = [prefix_range(bytes_of(parameters, "deletedIn"))] if only_lost else await readable_ranges(session)
     now, found = await latest_revisions(session.channel, ranges, after, SHOWN, prev_kv=only_lost, only_lost=only_lost)
     times = await known_times(session.channel, {each.number for each in found})
-    alike: dict[tuple[int, str], list[Event]] = {}
-    omitted = Counter[tuple[int, str]]()  # so many keys are only deleted at once
-    for each in found:
-        omitted[each.number, "deleted"] += each.omitted
-        for event in each.events:
-            alike.setdefault((each.number, KeyRevision(event, None, b"").change), []).append(event)
     changes = []
-    for (revision, change), some in alike.items():
-        known = {"revision": str(revision), "change": change}
-        time = times[revision].timestamp() if revision in times else 0
-        if len(some) > _LISTED:
-            lines = [(_common_level([each.kv.key for each in some]), len(some) + omitted[revision, change], b"")]
+    for group in _groups(found):
+        time = times[group.revision].timestamp() if group.revision in times else 0
+        if len(group.events) > _LISTED:
+            level = _common_level([each.kv.key for each in group.events])
+            changes.append(_line(group, time, name=level, count=len(group.events) + group.omitted, value=b""))
         else:
-            lines = [(each.kv.key, 1, each.kv.value) for each in some]
-        changes += [
-            {**known, "time": time, "name": base64_of(name), "count": count}
-            | {"bytes": len(value), "preview": preview_of(value)}
-            for name, count, value in lines
-        ]
+            changes += [_line(group, time, name=each.kv.key, count=1, value=each.kv.value) for each in group.events]
     return {"revision": str(now), "changes": changes[:SHOWN]}
+
+
+def _groups(revisions: Sequence[Revision]) -> list[_Group]:
+    """Group the events by revision and kind of change. A revision is listed once for each range that it has changed."""
+    omitted = Counter[int]()
+    for revision in revisions:
+        omitted[revision.number] += revision.omitted
+    groups: dict[tuple[int, str], _Group] = {}
+    for revision in revisions:
+        number = revision.number
+        for event in revision.events:
+            change = KeyRevision(event, None, b"").change
+            if (number, change) not in groups:
+                # A transaction has few puts, but one deletion can cover any number of keys. So omitted events count as
+                # deletions.
+                groups[number, change] = _Group(number, change, omitted[number] if change == "deleted" else 0)
+            groups[number, change].events.append(event)
+    return list(groups.values())
+
+
+def _line(group: _Group, time: float, *, name: bytes, count: int, value: bytes) -> dict[str, object]:
+    return {
+        "revision": str(group.revision),
+        "change": group.change,
+        "time": time,
+        "name": base64_of(name),
+        "count": count,
+        "bytes": len(value),
+        "preview": preview_of(value),
+    }
 
 
 def _common_level(keys: Sequence[bytes]) -> bytes:
@@ -114,47 +144,36 @@ async def latest_revisions(
             watch = pb.WatchCreateRequest(key=key, range_end=range_end, start_revision=start, prev_kv=prev_kv)
             if only_lost:
                 watch.filters.append(pb.WatchCreateRequest.NOPUT)
+            reading = Deferred.fromCoroutine(_last_revisions(channel, watch, end, wanted))
             try:
-                found += await _replay(channel, watch, end, wanted)
-            except _TooSlowError:
+                found += await reading.addTimeout(_TIMEOUT_S, channel.reactor)  # a watch waits during an outage
+            except TimeoutError:
                 if end == now:
-                    raise
+                    raise _TooSlowError from None
                 break  # the newer changes are known
         end = start - 1
     numbers = sorted({each.number for each in found})[-wanted:]
     return now, sorted((each for each in found if each.number in numbers), key=lambda each: -each.number)
 
 
-async def _replay(channel: Channel, request: pb.WatchCreateRequest, end: int, wanted: int) -> Sequence[Revision]:
-    """The last ``wanted`` revisions of a watch up to the revision ``end``."""
+async def _last_revisions(
+    channel: Channel, request: pb.WatchCreateRequest, end: int, wanted: int
+) -> Sequence[Revision]:
+    """The last ``wanted`` revisions of a watch up to the revision ``end``. Compacted revisions are skipped."""
     found: deque[Revision] = deque(maxlen=wanted)
-    if request.start_revision > end:
-        return found
-    watcher = Watcher(channel, request)
-    requesting = LoopingCall(watcher.request_progress)
-    requesting.clock = channel.reactor
-    timeout = channel.reactor.callLater(_TIMEOUT_S, watcher.cancel)  # a watch waits during an outage
     try:
-        async for response in watcher:
-            if response.canceled:
-                raise cancel_error(response)
-            for each in _revisions_in(response.events):
-                if each.number <= end and not (request.filters and all(one.prev_kv.lease for one in each.events)):
-                    found.append(each)
-            if watcher.next_revision > end:
-                return found
-            if response.created:
-                requesting.start(_PROGRESS_INTERVAL_S)
-        raise _TooSlowError
+        async with aclosing(replay(channel, request, end)) as pages:
+            async for events in pages:
+                found += (each for each in _revisions_in(events) if not (request.filters and _had_leases(each)))
     except CompactedError as error:
         request.start_revision = max(request.start_revision, error.compact_revision) + 1
-    finally:
-        if requesting.running:
-            requesting.stop()
-        if timeout.active():
-            timeout.cancel()
-        watcher.cancel()
-    return await _replay(channel, request, end, wanted)
+        return await _last_revisions(channel, request, end, wanted)
+    return found
+
+
+def _had_leases(revision: Revision) -> bool:
+    """Whether all keys that a revision has deleted were attached to a lease."""
+    return all(event.prev_kv.lease for event in revision.events)
 
 
 def _revisions_in(events: Sequence[Event]) -> Iterator[Revision]:
