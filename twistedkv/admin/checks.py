@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import timedelta
 from typing import Final
 
+from twistedkv.admin.ages import age_text
 from twistedkv.admin.facts import ClusterFacts, Finding, Level, MemberFacts, count_votes
 from twistedkv.admin.probe import STANDBY_WAITS
 from twistedkv.client.transport.endpoints import LOOPBACK_HOSTS
@@ -346,7 +347,7 @@ def _check_backups(facts: ClusterFacts) -> Iterator[Finding]:
     ages_s: list[float] = []
     for each in facts.members:
         if (waiting_s := each.metrics.get("twistedkv_backup_changes_waiting_seconds", 0)) > _MAX_CHANGES_WAIT_S:
-            text = f"the changes of {each.name} have not reached the backups for {_age_text(waiting_s)}"
+            text = f"the changes of {each.name} have not reached the backups for {age_text(waiting_s)}"
             yield Finding(Level.WARNING, text, f"The log of {each.name} says why")
         every_s = each.metrics.get("twistedkv_backup_interval_seconds", 0)
         if not every_s:
@@ -354,21 +355,13 @@ def _check_backups(facts: ClusterFacts) -> Iterator[Finding]:
         newest_s = each.metrics.get("twistedkv_backup_last_success_timestamp_seconds", 0)
         age_s = facts.now.timestamp() - (newest_s or each.metrics.get("process_start_time_seconds", 0))
         if age_s > _MAX_BACKUP_INTERVALS * every_s:
-            found = f"is {_age_text(age_s)} old" if newest_s else "does not exist"
-            text = f"the newest automatic backup of {each.name} {found}; --backup-every is {_age_text(every_s)}"
+            found = f"is {age_text(age_s)} old" if newest_s else "does not exist"
+            text = f"the newest automatic backup of {each.name} {found}; --backup-every is {age_text(every_s)}"
             yield Finding(Level.WARNING, text, f"The log of {each.name} says why")
         elif newest_s:
             ages_s.append(age_s)
     if ages_s:
-        yield Finding(Level.OK, f"the newest automatic backup is {_age_text(max(min(ages_s), 0))} old")
-
-
-def _age_text(seconds: float) -> str:
-    """A duration in whole units, such as 90m."""
-    for unit, unit_s in (("h", 3600), ("m", 60)):
-        if seconds >= 2 * unit_s or seconds == unit_s:
-            return f"{seconds / unit_s:.0f}{unit}"
-    return f"{seconds:.0f}s"
+        yield Finding(Level.OK, f"the newest automatic backup is {age_text(max(min(ages_s), 0))} old")
 
 
 def _with_status(facts: ClusterFacts) -> list[tuple[MemberFacts, pb.StatusResponse]]:

@@ -14,6 +14,7 @@ from twisted.internet.defer import Deferred
 from twisted.internet.error import CannotListenError
 from twisted.internet.task import deferLater
 
+from twistedkv.admin.ages import age_text
 from twistedkv.cli.command import Group
 from twistedkv.cli.failures import CommandError, Status, as_command_error
 from twistedkv.cli.options import Duration
@@ -122,15 +123,7 @@ async def list_instances(channel: Channel, name: str, tag: str) -> None:
 
 
 def _age(since: datetime | None, now: datetime) -> str:
-    if since is None:
-        return "-"
-    age_s = max(0, int((now - since).total_seconds()))
-    unit, size = next(
-        (unit, size)
-        for unit, size in (("d", 86_400), ("h", 3600), ("m", 60), ("s", 1))
-        if size == 1 or age_s >= 2 * size
-    )
-    return f"{age_s // size}{unit}"
+    return "-" if since is None else age_text((now - since).total_seconds())
 
 
 def _listen_address(_: click.Context, __: click.Parameter, text: str | None) -> tuple[str, int] | None:
