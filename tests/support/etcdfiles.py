@@ -12,9 +12,9 @@ from twistedkv.raft.messages import ConfState, SnapshotMeta
 from twistedkv.server.etcdfiles.bbolt import HEAD_BYTES, BoltWriter
 from twistedkv.slices import in_slices
 from twistedkv.state.cluster.members import MemberInfo, Membership
-from twistedkv.storage.backend import SUB_MASK
+from twistedkv.storage.backend import SUB_MASK, RevisionRow
 from twistedkv.storage.contract import put, tombstone
-from twistedkv.storage.mvcc.loading import encode_row
+from twistedkv.storage.mvcc.encoding import encode_rows
 
 
 def written(buckets: Buckets) -> bytes:
@@ -96,3 +96,8 @@ def saved(contents: Buckets) -> bytes:
     """A database as ``snapshot save`` leaves it."""
     data = written(dict(sorted(contents.items())))
     return data + sha256(data).digest()
+
+
+def encode_row(row: RevisionRow) -> bytes:
+    """The value that etcd stores for one row."""
+    return encode_rows([row])[0]

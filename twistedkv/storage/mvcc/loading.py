@@ -29,11 +29,6 @@ PAGE_CHUNKS: Final = 50  # that one query fills
 PAGE_ROWS: Final = 1_000
 
 
-def encode_row(row: RevisionRow) -> bytes:
-    """Encode one row; see :func:`~twistedkv.storage.mvcc.encoding.encode_rows`."""
-    return encode_rows([row])[0]
-
-
 def load(backend: Backend, limit_bytes: int, chunk_keys: int = CHUNK_KEYS) -> Store:
     """Build the store from the live keys in the database, with as many values as the cache takes.
 

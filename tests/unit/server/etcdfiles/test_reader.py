@@ -18,6 +18,7 @@ from tests.support.etcdfiles import (
     B,
     Buckets,
     buckets,
+    encode_row,
     number,
     revision,
     written,
@@ -44,7 +45,6 @@ from twistedkv.state.v2.tree import V2Store
 from twistedkv.storage.backend import MAX_MAIN, SUB_MASK, Batch, Bucket, pack
 from twistedkv.storage.contract import EVERYTHING, put
 from twistedkv.storage.memory import MemoryBackend
-from twistedkv.storage.mvcc.loading import encode_row
 from twistedkv.storage.mvcc.store import META_COMPACTED, META_COMPACTION_DONE, META_REVISION
 
 

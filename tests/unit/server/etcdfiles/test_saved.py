@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.etcdfiles import ROWS, buckets, revision, saved, written
+from tests.support.etcdfiles import ROWS, buckets, encode_row, revision, saved, written
 from tests.support.hashes import hash_kv
 from twistedkv.errors import CompactedError, FutureRevisionError
 from twistedkv.server.etcdfiles.database import EtcdFile, SnapshotDamagedError
@@ -17,7 +17,6 @@ from twistedkv.server.etcdfiles.saved import hash_kv_of, snapshot_status, verify
 from twistedkv.storage.backend import SUB_MASK, Batch, RevisionRow, main_of
 from twistedkv.storage.contract import put, tombstone
 from twistedkv.storage.memory import MemoryBackend
-from twistedkv.storage.mvcc.loading import encode_row
 
 
 def with_rows(rows: list[RevisionRow], compacted: int = -1) -> EtcdFile:

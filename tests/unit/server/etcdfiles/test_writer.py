@@ -14,6 +14,7 @@ from twisted.internet.defer import Deferred, ensureDeferred
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.support.etcdfiles import encode_row
 from tests.support.examples import examples
 from tests.support.workers import SteppedWorker
 from twistedkv.raft.messages import ConfState, SnapshotMeta
@@ -35,7 +36,6 @@ from twistedkv.storage.backend import MAX_MAIN, BackendError, Batch, Bucket, Rev
 from twistedkv.storage.memory import MemoryBackend
 from twistedkv.storage.mvcc.encoding import revision_keys
 from twistedkv.storage.mvcc.index import KeyIndex
-from twistedkv.storage.mvcc.loading import encode_row
 from twistedkv.storage.mvcc.store import Store
 
 ME = MemberInfo(0x1C, ("http://192.0.2.1:2380",), "m1")
