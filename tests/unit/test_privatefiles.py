@@ -14,7 +14,7 @@ from twistedkv.app.process.logging import Log
 from twistedkv.cli.localcluster import LocalCluster
 from twistedkv.config.load import load_config
 from twistedkv.plugins.sqlite import sqlite
-from twistedkv.privatefiles import keep_private, make_directory
+from twistedkv.privatefiles import keep_private, make_directory, replacing
 
 
 class _Case(SynchronousTestCase):
@@ -142,3 +142,20 @@ class LocalClusterFilesTests(_Case):
             cluster.prepare()
         self.assertEqual(open_to_others(self.top), {})
         self.assertIn("umask 077\n", cluster.members[0].script.read_text())
+
+
+class ReplacingTests(_Case):
+    def test_failure(self) -> None:
+        """If the block fails, the old file stays and the temporary one is deleted."""
+        path = self.file("data")
+        with self.assertRaises(KeyError), replacing(path, self.top / "data.part") as file:
+            file.write(b"new")
+            raise KeyError
+        self.assertEqual((path.read_bytes(), list(self.top.iterdir())), (b"", [path]))
+
+    def test_temporary_name_in_use(self) -> None:
+        """The temporary file of another process is neither written nor deleted."""
+        theirs = self.file("data.part")
+        with self.assertRaises(FileExistsError), replacing(self.top / "data", theirs):
+            pass
+        self.assertEqual(list(self.top.iterdir()), [theirs])

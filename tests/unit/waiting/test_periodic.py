@@ -6,7 +6,7 @@ from twisted.internet.defer import Deferred
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from twistedkv.waiting.periodic import PeriodicTask
+from twistedkv.waiting.periodic import PeriodicCall, PeriodicTask
 
 
 class Task(PeriodicTask):
@@ -54,3 +54,13 @@ class PeriodicTaskTests(SynchronousTestCase):
         self.task.waits_for.callback(None)
         self.clock.advance(10.0)
         self.assertEqual(self.task.calls, 2)
+
+
+class PeriodicCallTests(SynchronousTestCase):
+    def test_block(self) -> None:
+        """The function is called until the end of the block, even if it fails."""
+        clock, divisors = Clock(), [1, 0, 1, 1]
+        with PeriodicCall(clock, 10.0, lambda: 1 / divisors.pop(0)):
+            clock.pump([10.0] * 3)
+        self.assertEqual((divisors, clock.getDelayedCalls()), ([1], []))
+        self.assertEqual(len(self.flushLoggedErrors(ZeroDivisionError)), 1)
