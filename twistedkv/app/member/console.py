@@ -65,6 +65,8 @@ class MemberLogin:
             return self._session_without_password(peer)
         if not self._access.enabled:
             raise AuthNotEnabledError
+        if not user:  # the channel would not log in, and the call below needs no user
+            raise AuthFailedError
         self._limiter.begin(peer.host)
         channel = self._channel(peer, self._tls, user=user, password=password)
         try:

@@ -14,6 +14,7 @@ from twistedkv.app.pki.automatic import with_own_certificates
 from twistedkv.app.pki.options import tls_for_other_members
 from twistedkv.config.load import load_config
 from twistedkv.console.sessions import LoginMethod, Session
+from twistedkv.errors import AuthFailedError
 from twistedkv.protocols.rpc import Peer
 from twistedkv.protocols.tls.contexts import TLSConfig
 
@@ -47,6 +48,12 @@ class MemberLoginTests(SynchronousTestCase):
         self.assertEqual([before.is_certified, after.is_certified], [False, True])
         self.assertFalse(before.is_valid(ANN))
         self.assertEqual([after.is_valid(each) for each in (ANN, STRANGER, root)], [True, False, False])
+
+    def test_no_user(self) -> None:
+        """A browser that needs a password gets no session by leaving the user's name empty."""
+        self.member.enable_auth()
+        login = MemberLogin("m1", self.member.clock, self.member.access, self.fail, TLSConfig())
+        self.failureResultOf(Deferred.fromCoroutine(login.admit(STRANGER, "", "")), AuthFailedError)
 
     def test_rights_of_the_member(self) -> None:
         """A browser's user does not get the rights of a user whom the member's own certificate names."""
