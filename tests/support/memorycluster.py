@@ -12,13 +12,15 @@ from twisted.internet.testing import MemoryReactorClock
 from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.fakes import Wire, record_http1
+from tests.support.fakes import Wire
 from tests.support.services import ServingMember, methods_for_keys
+from twistedkv.api.http.site import HTTPSite
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.endpoints import Endpoint
 from twistedkv.errors import NotForLearnerError
 from twistedkv.protocols.grpc.server import GrpcServerConnection
 from twistedkv.protocols.http2.limits import Limits
+from twistedkv.protocols.httpserver import HTTP1Server
 from twistedkv.protocols.port import HTTPPort
 from twistedkv.protocols.rpc import Call, MethodTable, Peer, ServerMethod
 from twistedkv.protocols.sockets.writebatch import WriteBatch
@@ -116,7 +118,9 @@ class MemoryCluster:
             return GrpcServerConnection(MethodTable(methods), peer, Limits(), 1 << 20, self._failed)
 
         if port not in self._ports:
-            self._ports[port] = HTTPPort(self.reactor, make_grpc, record_http1, WriteBatch(self.reactor))
+            write_batch = WriteBatch(self.reactor)
+            http1 = HTTP1Server(self.reactor, HTTPSite(None, float), write_batch)
+            self._ports[port] = HTTPPort(self.reactor, make_grpc, http1.connection, write_batch)
         return self._ports[port].build(self.tls)
 
     @staticmethod
