@@ -17,6 +17,7 @@ from typing import NamedTuple, Protocol, runtime_checkable
 
 from twistedkv.errors import MustStopError
 from twistedkv.pb.keys import FROM_KEY as FROM_KEY  # plugins import it from here
+from twistedkv.storage.optional import Exposes, optional
 
 SUB_BITS = 22
 SUB_MASK = (1 << SUB_BITS) - 1
@@ -102,7 +103,7 @@ class Size(NamedTuple):
 class Backend(Protocol):
     """An ordered, transactional database of revisions and records. All calls block and must come from one thread.
 
-    :class:`~twistedkv.storage.capabilities.Capabilities` lists the attributes that a backend may add.
+    :mod:`twistedkv.storage.capabilities` lists the methods and attributes that a backend may add.
     """
 
     def open(self) -> None:
@@ -200,18 +201,22 @@ class TimedBackend(Backend, Protocol):
     Its :meth:`compact` also deletes each time whose revisions have no rows left, except the last one.
     """
 
+    @optional(Exposes.NOTHING)
     def last_time(self) -> RevisionTime | None:
         """Return the time with the highest revision; ``None`` if there is none."""
 
+    @optional(Exposes.NOTHING)
     def times(self, revisions: Sequence[int]) -> list[int]:
         """Return the second in which each of these main revisions was reached.
 
         It is 0 if that is unknown, or if the revision has no rows.
         """
 
+    @optional(Exposes.NOTHING)
     def first_after(self, seconds: Sequence[int]) -> list[int]:
         """Return the first main revision that was reached after the end of each second; 0 if there is none."""
 
+    @optional(Exposes.NOTHING)
     def scan_times(self, first: int, last: int, limit: int) -> list[RevisionTime]:
         """Return up to ``limit`` times with ``first <= revision <= last`` (main, both inclusive), ascending."""
 
@@ -222,12 +227,14 @@ class PagedBackend(Backend, Protocol):
     revision costs as much as the whole range.
     """
 
+    @optional(Exposes.NOTHING)
     def keys_at(self, key: bytes, range_end: bytes | None, last: int, limit: int) -> list[RevisionRow]:
         """Like :meth:`range_at`, but with empty values, and only the first ``limit`` rows unless it is 0.
 
         Must not read the rows after them.
         """
 
+    @optional(Exposes.NOTHING)
     def count_at(self, key: bytes, range_end: bytes | None, last: int) -> int:
         """Return the number of rows that :meth:`range_at` would return."""
 

@@ -1,32 +1,89 @@
-"""The optional attributes of a backend, which plugins may leave out."""
+"""Everything that a backend may add to :class:`~twistedkv.storage.backend.Backend`.
+
+========================  ==========================================================================================
+:class:`TimedBackend`     the times of revisions; all of its methods or none
+:class:`PagedBackend`     old revisions without their values; all of its methods or none
+:class:`SizedBackend`     pages that are limited by bytes; any of its methods
+:class:`FindsPrevious`    the previous pairs of many events in one query
+:class:`Capabilities`     for a database on a server, and for finding damage; any of its attributes
+========================  ==========================================================================================
+
+An attribute that is None counts as missing. To add an optional method, declare it in one of these classes.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from typing import NamedTuple
+from inspect import isfunction
+from typing import Annotated, Any, Final, NamedTuple, get_args, get_type_hints
 
-from twistedkv.storage.backend import Backend
+from twistedkv.storage.backend import Backend, PagedBackend, TimedBackend
+from twistedkv.storage.optional import Exposes
+from twistedkv.storage.paging import SizedBackend
+from twistedkv.storage.previous import FindsPrevious
 from twistedkv.storage.wal.base import WALLocation
 
 
 class Capabilities(NamedTuple):
-    """What a backend can do beyond :class:`Backend`. It declares each capability by an attribute of the same name."""
+    """The optional attributes of a backend, with their defaults. It declares each by an attribute of the same name."""
 
     # A server has the database, and may go back to an earlier state, for example by a failover. The backend notices
     # that when it reconnects. The member then keeps more of its WAL.
-    is_remote: bool = False
-    wal_location: WALLocation | None = None  # where the database stores the member's WAL, for --log-in-storage
+    is_remote: Annotated[bool, Exposes.NOTHING] = False
+
+    # Where the database stores the member's WAL, for --log-in-storage.
+    wal_location: Annotated[WALLocation | None, Exposes.NOTHING] = None
+
     # The rows and records of a large batch may be any sequence and mapping. A list or dict is freed in one long call.
-    takes_lazy_batches: bool = False
-    interrupt: Callable[[], None] = lambda: None  # ends a wait for the lock or the server; called on another thread
-    use_password_command: Callable[[str], None] | None = None  # takes --storage-password-command, before any connection
-    quick_check: Callable[[], None] = lambda: None  # looks for damage briefly, at a start; may raise DamagedError
-    scrub: Callable[[], Iterator[None]] = lambda: iter(())  # reads everything in short steps; may raise DamagedError
+    takes_lazy_batches: Annotated[bool, Exposes.RAW_VALUES] = False
+
+    # Ends a wait for the lock or the server. It is called on another thread.
+    interrupt: Annotated[Callable[[], None], Exposes.NOTHING] = lambda: None
+
+    # Takes --storage-password-command, before any connection is made.
+    use_password_command: Annotated[Callable[[str], None] | None, Exposes.NOTHING] = None
+
+    # Looks for damage briefly, at a start. It may raise DamagedError.
+    quick_check: Annotated[Callable[[], None], Exposes.NOTHING] = lambda: None
+
+    # Reads everything in short steps. It may raise DamagedError.
+    scrub: Annotated[Callable[[], Iterator[None]], Exposes.NOTHING] = lambda: iter(())
+
     # Renames the closed database durably by adding the argument to its name, and returns the new name. May be repeated.
-    set_aside: Callable[[str], str] | None = None
+    set_aside: Annotated[Callable[[str], str] | None, Exposes.NOTHING] = None
 
     @classmethod
     def of(cls, backend: Backend) -> Capabilities:
         """The capabilities that ``backend`` declares, and the defaults for the others."""
-        former = cls(wal_location=getattr(backend, "log_location", None))  # the name in release 0.1.1
-        return cls._make(getattr(backend, name, default) for name, default in former._asdict().items())
+        found = {name: attribute_of(backend, name) for name in cls._fields}
+        return cls(**{name: value for name, value in found.items() if value is not None})
+
+
+def attribute_of(backend: object, name: str) -> Any:
+    """An optional method or attribute of a backend; None if it is missing."""
+    found = getattr(backend, name, None)
+    if found is None and name == "wal_location":
+        return getattr(backend, "log_location", None)  # the name in release 0.1.1
+    return found
+
+
+def declared_in(*classes: type) -> dict[str, Exposes]:
+    """The names that these classes declare, and what each exposes.
+
+    Raises:
+        TypeError: a declaration does not say what it exposes, so encryption could not wrap it.
+    """
+    declared: dict[str, Any] = {}
+    for each in classes:
+        for name, member in vars(each).items():
+            if isfunction(member) and not name.startswith("_"):
+                declared[name] = getattr(member, "exposes", None)
+        for name, hint in get_type_hints(each, include_extras=True).items():
+            declared[name] = next((part for part in get_args(hint) if isinstance(part, Exposes)), None)
+    unmarked = [name for name, exposes in declared.items() if exposes is None]
+    if unmarked:
+        raise TypeError(f"declare what these expose, with @optional or Annotated: {', '.join(unmarked)}")
+    return declared
+
+
+OPTIONAL: Final = declared_in(TimedBackend, PagedBackend, SizedBackend, FindsPrevious, Capabilities)

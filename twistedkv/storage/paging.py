@@ -1,16 +1,17 @@
 """Reads any backend in pages that are limited by bytes, too, so that large values do not fill the memory.
 
 The methods of :class:`~twistedkv.storage.backend.Backend` limit only the number of rows. A backend that knows the size
-of a row before it reads the value implements :class:`SizedRows` and :class:`SizedBackend`. Other backends are asked for
-a few rows at a time. All functions block.
+of a row before it reads the value implements methods of :class:`SizedBackend`. Other backends are asked for a few rows
+at a time. All functions block.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import Final, NamedTuple, Protocol, cast
+from typing import Final, NamedTuple, Protocol
 
 from twistedkv.storage.backend import MAX_MAIN, Backend, PagedBackend, RevisionRow, last_of
+from twistedkv.storage.optional import Exposes, method_of, optional, overrides
 
 PAGE_BYTES: Final = 4 << 20  # of keys and values; a good limit for work that reads the whole database
 UNKNOWN: Final = -1  # the length of a value that a backend does not tell
@@ -41,7 +42,8 @@ class KeyColumns(NamedTuple):
     @classmethod
     def of(cls, rows: Iterable[Sequence[object]]) -> KeyColumns:
         """Transpose rows that have these six fields."""
-        return cls._make([*map(list, zip(*rows, strict=True))] or ([] for _ in cls._fields))
+        columns = [list(column) for column in zip(*rows, strict=True)]
+        return cls._make(columns or ([] for _ in cls._fields))
 
 
 class Scanned(Protocol):
@@ -51,37 +53,62 @@ class Scanned(Protocol):
         """See :meth:`~twistedkv.storage.backend.Backend.scan`."""
 
 
-class SizedRows(Scanned, Protocol):
-    """A backend or reader that implements :func:`scan_page` itself."""
+class SizedBackend(PagedBackend, Protocol):
+    """The methods of a backend that knows the sizes of its rows. It may leave out any of them.
 
-    def scan_page(self, first: int, last: int, limit: int, limit_bytes: int) -> Page:
-        """See :func:`scan_page`."""
-
-
-class SizedBackend(SizedRows, PagedBackend, Protocol):
-    """A backend that implements the functions of this module itself. It may leave out any of them.
-
-    If it has :meth:`surviving_page`, its ``compact`` must keep each step short, whatever the limit.
+    The body of each method is the default. The member calls them through the functions of this module.
     """
 
+    @optional(Exposes.PAGE)
+    def scan_page(self, first: int, last: int, limit: int, limit_bytes: int) -> Page:
+        """The rows of ``scan``, up to the one with which their keys and values reach ``limit_bytes``."""
+        rows = _in_parts(lambda start, count: self.scan(start, last, count), first, limit)
+        return take_page(rows, limit, limit_bytes)
+
+    @optional(Exposes.RAW_VALUES)
+    def visit_rows(self, first: int, last: int, visit: Visit) -> bool:
+        """Call ``visit`` with the fields of each row from ``first`` to ``last`` in order, until it returns true.
+
+        Returns False and does nothing if that is no faster than :meth:`scan_page`.
+        """
+        return False
+
+    @optional(Exposes.PAGE)
     def surviving_page(self, first: int, last: int, compacted: int, limit: int, limit_bytes: int) -> Page:
-        """See :func:`surviving_page`."""
+        """The rows of ``surviving``, up to the one with which their keys and values reach ``limit_bytes``.
 
+        A backend that implements this must also keep each step of ``compact`` short, whatever the limit.
+        """
+        rows = _in_parts(lambda start, count: self.surviving(start, last, compacted, count), first, limit)
+        return take_page(rows, limit, limit_bytes)
+
+    @optional(Exposes.PAGE)
     def rows_page(self, revisions: Sequence[int], limit_bytes: int) -> Page:
-        """See :func:`rows_page`."""
+        """The rows of ``rows``, which ascend, up to the one with which their keys and values reach ``limit_bytes``."""
+        wanted = sorted(set(revisions))
+        parts = (self.rows(wanted[start : start + _BLIND_ROWS]) for start in range(0, len(wanted), _BLIND_ROWS))
+        return take_page((row for part in parts for row in part), len(wanted) + 1, limit_bytes)
 
+    @optional(Exposes.COLUMNS)
     def columns_at(self, key: bytes, range_end: bytes | None, last: int, limit: int) -> KeyColumns:
-        """See :func:`columns_at`."""
+        """The result of ``keys_at`` by columns, with the lengths of the values.
 
+        Only the last page has fewer than ``limit`` keys.
+        """
+        rows = self.keys_at(key, range_end, last, limit)
+        return KeyColumns.of(
+            (row.revision, row.key, row.create_revision, row.version, row.lease, UNKNOWN) for row in rows
+        )
+
+    @optional(Exposes.NOTHING)
     def last_indexed(self) -> int:
-        """See :func:`last_indexed`."""
+        """The packed revision up to which :meth:`columns_at` writes nothing. An index may be completed on demand."""
+        return last_of(MAX_MAIN)
 
 
 def scan_page(source: Scanned, first: int, last: int, limit: int, limit_bytes: int = PAGE_BYTES) -> Page:
-    """The rows of ``scan``, up to the one with which their keys and values reach ``limit_bytes``."""
-    if hasattr(source, "scan_page"):
-        return cast(SizedRows, source).scan_page(first, last, limit, limit_bytes)
-    return take_page(_in_parts(lambda start, most: source.scan(start, last, most), first, limit), limit, limit_bytes)
+    """See :meth:`SizedBackend.scan_page`."""
+    return method_of(source, SizedBackend.scan_page)(first, last, limit, limit_bytes)
 
 
 def visit_page(source: Scanned, first: int, last: int, limit: int, limit_bytes: int, visit: Visit) -> None:
@@ -89,7 +116,8 @@ def visit_page(source: Scanned, first: int, last: int, limit: int, limit_bytes: 
 
     From SQLite, this costs a third of a list of rows.
     """
-    if not (hasattr(source, "visit_rows") and source.visit_rows(first, last, visit)):
+    has_visited = method_of(source, SizedBackend.visit_rows)(first, last, visit)
+    if not has_visited:
         for row in scan_page(source, first, last, limit, limit_bytes).rows:
             visit(*row)
 
@@ -97,40 +125,30 @@ def visit_page(source: Scanned, first: int, last: int, limit: int, limit_bytes: 
 def surviving_page(
     backend: Backend, first: int, last: int, compacted: int, limit: int, limit_bytes: int = PAGE_BYTES
 ) -> Page:
-    """The rows of ``surviving``, up to the one with which their keys and values reach ``limit_bytes``."""
-    if hasattr(backend, "surviving_page"):
-        return cast(SizedBackend, backend).surviving_page(first, last, compacted, limit, limit_bytes)
-    rows = _in_parts(lambda start, most: backend.surviving(start, last, compacted, most), first, limit)
-    return take_page(rows, limit, limit_bytes)
+    """See :meth:`SizedBackend.surviving_page`."""
+    return method_of(backend, SizedBackend.surviving_page)(first, last, compacted, limit, limit_bytes)
 
 
 def rows_page(backend: Backend, revisions: Sequence[int], limit_bytes: int = PAGE_BYTES) -> Page:
-    """The rows of ``rows``, which ascend, up to the one with which their keys and values reach ``limit_bytes``."""
-    if hasattr(backend, "rows_page"):
-        return cast(SizedBackend, backend).rows_page(revisions, limit_bytes)
-    wanted = sorted(set(revisions))
-    parts = (backend.rows(wanted[start : start + _BLIND_ROWS]) for start in range(0, len(wanted), _BLIND_ROWS))
-    return take_page((row for part in parts for row in part), len(wanted) + 1, limit_bytes)
+    """See :meth:`SizedBackend.rows_page`."""
+    return method_of(backend, SizedBackend.rows_page)(revisions, limit_bytes)
 
 
 def columns_at(backend: PagedBackend, key: bytes, range_end: bytes | None, last: int, limit: int) -> KeyColumns:
-    """The result of ``keys_at`` by columns, with the lengths of the values. Only the last page has less than ``limit``
-    keys.
-    """
-    if hasattr(backend, "columns_at"):
-        return cast(SizedBackend, backend).columns_at(key, range_end, last, limit)
-    return KeyColumns.of((*row[:5], UNKNOWN) for row in backend.keys_at(key, range_end, last, limit))
+    """See :meth:`SizedBackend.columns_at`."""
+    return method_of(backend, SizedBackend.columns_at)(key, range_end, last, limit)
 
 
 def last_indexed(backend: PagedBackend) -> int:
-    """The packed revision up to which :func:`columns_at` writes nothing. A backend may complete its index on demand."""
-    return cast(SizedBackend, backend).last_indexed() if hasattr(backend, "last_indexed") else last_of(MAX_MAIN)
+    """See :meth:`SizedBackend.last_indexed`."""
+    return method_of(backend, SizedBackend.last_indexed)()
 
 
 def compact_step(backend: Backend, compacted: int, after: int, limit: int) -> tuple[int, int]:
     """Call ``compact``, with a lower limit unless the backend keeps its steps short by itself."""
-    most = limit if hasattr(backend, "surviving_page") else min(limit, _BLIND_STEP_ROWS)
-    return backend.compact(compacted, after, most)
+    if not overrides(backend, SizedBackend.surviving_page):
+        limit = min(limit, _BLIND_STEP_ROWS)
+    return backend.compact(compacted, after, limit)
 
 
 def take_page(rows: Iterable[RevisionRow], limit: int, limit_bytes: int) -> Page:

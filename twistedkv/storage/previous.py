@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import NamedTuple, Protocol, cast
+from typing import NamedTuple, Protocol
 
 from twistedkv.storage.backend import Backend, RevisionRow, main_of, pack
+from twistedkv.storage.optional import Exposes, method_of, optional, overrides
 
 
 class PreviousRow(NamedTuple):
@@ -16,8 +17,9 @@ class PreviousRow(NamedTuple):
 
 
 class FindsPrevious(Protocol):
-    """A backend that implements :func:`previous_rows` itself. Other backends are asked once for each row."""
+    """A backend that finds many previous rows in one query. Other backends are asked once for each row."""
 
+    @optional(Exposes.PREVIOUS_ROWS)
     def previous_rows(self, revisions: Sequence[int]) -> dict[int, PreviousRow]:
         """See :func:`previous_rows`; gets the packed revisions of the rows."""
 
@@ -28,8 +30,8 @@ def previous_rows(backend: Backend, rows: Sequence[RevisionRow]) -> dict[int, Pr
     Returns:
         The rows that were found, by the packed revision of the later row.
     """
-    if hasattr(backend, "previous_rows"):
-        return cast(FindsPrevious, backend).previous_rows([row.revision for row in rows])
+    if overrides(backend, FindsPrevious.previous_rows):
+        return method_of(backend, FindsPrevious.previous_rows)([row.revision for row in rows])
     return {
         row.revision: PreviousRow(old.revision, len(old.value))
         for row in rows

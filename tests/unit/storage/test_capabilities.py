@@ -3,9 +3,13 @@
 from twisted.trial.unittest import SynchronousTestCase
 
 from twistedkv.plugins.postgresql import postgresql
-from twistedkv.storage.capabilities import Capabilities
+from twistedkv.storage.backend import Backend, Batch
+from twistedkv.storage.capabilities import OPTIONAL, Capabilities, declared_in
+from twistedkv.storage.contract import EVERYTHING, put
 from twistedkv.storage.durablelog import DurableLog, LogLocation, Recovered
 from twistedkv.storage.memory import MemoryBackend
+from twistedkv.storage.optional import overrides
+from twistedkv.storage.paging import SizedBackend, scan_page
 from twistedkv.storage.wal.base import DurableWAL
 
 
@@ -19,6 +23,38 @@ class CapabilitiesTests(SynchronousTestCase):
         """PostgreSQL has all capabilities."""
         backend = postgresql.make("postgresql:///kv")
         self.assertEqual(Capabilities.of(backend)[:4], (True, backend.wal_location, True, backend.interrupt))
+
+    def test_all_are_declared(self) -> None:
+        """Our backends have no method for the member that encryption does not know."""
+        not_for_the_member = {"dialect", "reading"}
+        for_encryption_only = {"newest", "overwrite", "erase"}
+        known = {*vars(Backend), *OPTIONAL, *not_for_the_member, *for_encryption_only}
+        for backend in (MemoryBackend(), postgresql.make("postgresql:///kv")):
+            self.assertEqual([name for name in dir(backend) if not name.startswith("_") and name not in known], [])
+
+    def test_declaration_must_say_what_it_exposes(self) -> None:
+        """Without that, neither a method nor an attribute can be added."""
+
+        class Method:
+            def scan_faster(self): ...
+
+        class Attribute:
+            is_fast: bool
+
+        self.assertIn("scan_faster", str(self.assertRaises(TypeError, declared_in, Method)))
+        self.assertIn("is_fast", str(self.assertRaises(TypeError, declared_in, Attribute)))
+
+    def test_plugin_that_inherits_from_a_protocol(self) -> None:
+        """It gets the defaults, and does not count as having those methods."""
+
+        class Plugin(MemoryBackend, SizedBackend):
+            pass
+
+        backend = Plugin()
+        backend.write(Batch([put(2, b"a"), put(3, b"b")]))
+        self.assertEqual(scan_page(backend, 0, EVERYTHING, 10, 1), ([put(2, b"a")], True))
+        self.assertFalse(overrides(backend, SizedBackend.surviving_page))
+        self.assertTrue(overrides(backend, SizedBackend.columns_at))
 
     def test_former_name(self) -> None:
         """Plugins for release 0.1.1 declare ``log_location``, with classes from ``storage.durablelog``."""

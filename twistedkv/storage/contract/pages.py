@@ -10,7 +10,8 @@ from twisted.trial.unittest import SkipTest
 
 from twistedkv.storage.backend import FROM_KEY, Batch, PagedBackend, last_of
 from twistedkv.storage.contract.case import EVERYTHING, BackendCase, put, tombstone
-from twistedkv.storage.paging import UNKNOWN, columns_at, rows_page, scan_page, surviving_page
+from twistedkv.storage.optional import overrides
+from twistedkv.storage.paging import UNKNOWN, SizedBackend, columns_at, rows_page, scan_page, surviving_page
 
 _KEYS = "keys_at(…, limit) has to return the first rows of range_at() up to limit, or all if it is 0, with empty values"
 _COUNT = "count_at() has to return the number of rows that range_at() returns"
@@ -38,7 +39,7 @@ class PagesContract(BackendCase):
             self.assert_result(found, rows[: limit or None], _KEYS, f"{asked} and limit={limit}")
         self.assert_result(self.paged.count_at(key, range_end, last), len(rows), _COUNT, asked)
         entries = list(zip(*columns_at(self.paged, key, range_end, last, 0), strict=True))
-        is_sized = hasattr(self.paged, "columns_at")
+        is_sized = overrides(self.paged, SizedBackend.columns_at)
         self.assert_result(
             entries, [(*row[:5], len(row.value) if is_sized else UNKNOWN) for row in whole], _COLUMNS, asked
         )

@@ -9,9 +9,9 @@ from __future__ import annotations
 
 import pickle
 import struct
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import TYPE_CHECKING, Any, Final, assert_never
 
 from twistedkv.storage.backend import (
     MAX_MAIN,
@@ -21,15 +21,17 @@ from twistedkv.storage.backend import (
     Bucket,
     DamagedError,
     RevisionRow,
+    Size,
     last_of,
     main_of,
 )
-from twistedkv.storage.capabilities import Capabilities
+from twistedkv.storage.capabilities import OPTIONAL, Capabilities, attribute_of
 from twistedkv.storage.columns import NODE
 from twistedkv.storage.copying import batches_of
 from twistedkv.storage.encryption.authority import reseal_authority
 from twistedkv.storage.encryption.scratch import temporary_file
 from twistedkv.storage.keyring import MARK, META_ENCRYPTION, OVERHEAD_BYTES, Keyring, MissingKeyError
+from twistedkv.storage.optional import Exposes
 from twistedkv.storage.paging import KeyColumns, Page, scan_page
 from twistedkv.storage.previous import PreviousRow
 from twistedkv.storage.wal.base import WALLocation
@@ -49,16 +51,11 @@ _LEVEL: Final = (Bucket.CLUSTER, b"twistedkvFeatureLevel")
 _REAL_LEVEL: Final = (Bucket.CLUSTER, b"encrypted_level")
 _UNKNOWN_LEVEL: Final = b"1000000"
 _ROW: Final = struct.Struct(">xQQQq")  # with the key, the place of a row; that of a record begins with a letter
-# What has no values. A backend's other attributes are hidden, so that a new fast path cannot return ciphertext.
-_PASSED: Final = (
-    *("close", "sync", "compact", "size", "defragment", "keys_at", "count_at", "last_indexed"),
-    *("last_time", "times", "first_after", "scan_times", "is_remote", "interrupt", "scrub", "quick_check", "set_aside"),
-)
 
 
 def encrypted(backend: Backend, keyring: Keyring | None) -> Backend:
     """A backend that is not open yet, and its WAL, with encryption if there is a keyring."""
-    return backend if keyring is None else cast(Backend, EncryptedBackend(backend, keyring))
+    return backend if keyring is None else EncryptedBackend(backend, keyring)
 
 
 def with_keyring(location: WALLocation | None, keyring: Keyring | None) -> WALLocation | None:
@@ -112,25 +109,38 @@ class EncryptedBackend:
     """
 
     def __init__(self, inner: Any, keyring: Keyring) -> None:
-        self.inner = inner
+        self.inner: Backend = inner
         self.keyring = keyring
         self.needed = [PLAIN]
         self._sql: SQLBackend | None = inner if hasattr(inner, "overwrite") else None
         self._end = "", 0  # a key, and the row after which all have it; otherwise writes could outrun a change
         self._began_empty = False  # then no row is plain
         location = Capabilities.of(inner).wal_location
-        self.wal_location = with_keyring(location, keyring) if location and location.can_encrypt else location
+        if location is not None and location.can_encrypt:
+            with_keyring(location, keyring)
         self._attempt: tuple[Batch, Batch, list[str]] | None = None  # a write that has failed, sealed, and its keys
-        results: dict[str, Callable[[Any], Any] | None] = {
-            **dict.fromkeys(_PASSED),
-            **dict.fromkeys(("scan", "rows", "range_at", "surviving"), self._open_rows),
-            **dict.fromkeys(("scan_page", "rows_page", "surviving_page"), self._open_page),
-            "columns_at": self._columns,
-            "previous_rows": self._previous,
-        }
-        for name, convert in results.items():  # isinstance() with a protocol would not ask __getattr__
-            if (found := getattr(inner, name, None)) is not None:
-                setattr(self, name, partial(_converted, convert, found) if convert else found)
+        # Only declared names are passed on, so a new fast path of a backend cannot return ciphertext.
+        # They are real attributes, because isinstance() with a protocol does not call __getattr__.
+        for name, exposes in OPTIONAL.items():
+            found = attribute_of(inner, name)
+            if found is not None:
+                setattr(self, name, self._wrapped(found, exposes))
+
+    def _wrapped(self, attribute: Any, exposes: Exposes) -> Any:
+        """An optional method or attribute of the inner backend, as this one offers it; None if it does not."""
+        match exposes:
+            case Exposes.NOTHING:
+                return attribute
+            case Exposes.PAGE:
+                return partial(_converted, self._open_page, attribute)
+            case Exposes.COLUMNS:
+                return partial(_converted, self._columns, attribute)
+            case Exposes.PREVIOUS_ROWS:
+                return partial(_converted, self._previous, attribute)
+            case Exposes.RAW_VALUES:
+                return None
+            case _:
+                assert_never(exposes)
 
     def open(self) -> None:
         """See :meth:`Backend.open`. Writes nothing."""
@@ -183,6 +193,33 @@ class EncryptedBackend:
                 found[_LEVEL[1]] = found.pop(_REAL_LEVEL[1])
         return found
 
+    def scan(self, first: int, last: int, limit: int) -> list[RevisionRow]:
+        return self._open_rows(self.inner.scan(first, last, limit))
+
+    def rows(self, revisions: Sequence[int]) -> list[RevisionRow]:
+        return self._open_rows(self.inner.rows(revisions))
+
+    def range_at(self, key: bytes, range_end: bytes | None, last: int) -> list[RevisionRow]:
+        return self._open_rows(self.inner.range_at(key, range_end, last))
+
+    def surviving(self, first: int, last: int, compacted: int, limit: int) -> list[RevisionRow]:
+        return self._open_rows(self.inner.surviving(first, last, compacted, limit))
+
+    def compact(self, compacted: int, after: int, limit: int) -> tuple[int, int]:
+        return self.inner.compact(compacted, after, limit)
+
+    def sync(self) -> None:
+        self.inner.sync()
+
+    def size(self) -> Size:
+        return self.inner.size()
+
+    def defragment(self) -> bool:
+        return self.inner.defragment()
+
+    def close(self) -> None:
+        self.inner.close()
+
     # --- a change of the key: these three methods, in this order ------------------------------------------
 
     def rewrite_some(self) -> bool:
@@ -228,7 +265,7 @@ class EncryptedBackend:
         """Other backends cannot overwrite a row. They cannot be read while they are replaced, hence the file."""
         with temporary_file(is_encrypted=True) as file:
             count = 0
-            for batch in batches_of(cast(Backend, self)):
+            for batch in batches_of(self):
                 pickle.dump(batch, file)
                 count += 1
             file.seek(0)

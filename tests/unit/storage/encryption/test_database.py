@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sqlite3
 from contextlib import closing
+from inspect import signature
 from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
@@ -17,14 +18,15 @@ from twistedkv.server.integrity.faults import Faults
 from twistedkv.server.snapshot.load import load_state
 from twistedkv.state.apply import FEATURE_LEVEL
 from twistedkv.state.cluster.levels import OWN_LEVEL
-from twistedkv.storage.backend import Batch, Bucket, DamagedError, pack
-from twistedkv.storage.capabilities import Capabilities
+from twistedkv.storage.backend import Batch, Bucket, DamagedError, RevisionTime, pack
+from twistedkv.storage.capabilities import OPTIONAL, Capabilities, attribute_of
 from twistedkv.storage.columns import NODE
 from twistedkv.storage.contract import EVERYTHING, BackendContract, put
 from twistedkv.storage.copying import hash_database
 from twistedkv.storage.encryption import database
 from twistedkv.storage.encryption.database import EncryptedBackend, encrypted
 from twistedkv.storage.keyring import MissingKeyError
+from twistedkv.storage.memory import MemoryBackend
 
 ROWS = [put(number, b"key%d" % number)._replace(value=MARKER * number**3) for number in range(2, 9)]
 RECORDS = {
@@ -113,10 +115,35 @@ class EncryptedTests(SynchronousTestCase):
         self.assertEqual(content(backend), expected)
         self.assertNotIn(MARKER, b"".join(row.value for row in inner.scan(0, EVERYTHING, 100)))
 
-    def test_capabilities(self) -> None:
-        """The wrapper has those of its backend, except two that it cannot pass on."""
-        hidden = [name for name in Capabilities._fields if not hasattr(self.open(OLD), name)]
-        self.assertEqual(hidden, ["takes_lazy_batches", "use_password_command"])
+    def test_optional_methods(self) -> None:
+        """The wrapper has the optional methods of its backend, except those that would pass on ciphertext."""
+        backend = self.open(OLD)
+        offered = [name for name in OPTIONAL if attribute_of(backend.inner, name) is not None]
+        hidden = [name for name in offered if attribute_of(backend, name) is None]
+        self.assertEqual(hidden, ["visit_rows", "takes_lazy_batches"])
+
+    def test_optional_methods_return_what_was_written(self) -> None:
+        """Each optional read has the same result as without encryption, so none of them is declared wrongly."""
+        rows = [*ROWS, put(9, b"key2", b"again")]
+        plain, backend = open_backend(f"{self.url}-plain"), self.open(OLD)
+        plain.open()
+        self.addCleanup(plain.close)
+        for each in (plain, backend):
+            each.write(Batch(rows, times=[RevisionTime(2, 100)]))
+        arguments = {"first": 0, "last": EVERYTHING, "limit": 100, "limit_bytes": 1 << 20, "compacted": 3}
+        arguments |= {"key": b"a", "range_end": b"z", "revisions": [pack(2), pack(9)], "seconds": [99]}
+        for name in OPTIONAL.keys() - Capabilities._fields:
+            if attribute_of(backend, name) is not None:
+                taken = [arguments[each] for each in signature(getattr(plain, name)).parameters]
+                self.assertEqual(getattr(backend, name)(*taken), getattr(plain, name)(*taken), name)
+
+    def test_undeclared_methods_are_hidden(self) -> None:
+        """A method that only the backend knows cannot be called around the encryption."""
+
+        class Faster(MemoryBackend):
+            def scan_faster(self): ...
+
+        self.assertFalse(hasattr(EncryptedBackend(Faster(), keyring(OLD)), "scan_faster"))
 
     def test_missing_keys(self) -> None:
         """A start and a check name the key that they lack, also the former one during a change."""
