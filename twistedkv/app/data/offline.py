@@ -359,7 +359,7 @@ def _create_member(
                 replace_file(home / name, authority[name].encode("latin-1"))
         if existing is None:
             if isinstance(backend, EncryptedBackend) and not meta:  # or the first start would rewrite all files
-                backend.needed = [backend.keyring.current]
+                backend.note_unused()
             write_member(file, cluster, founding, backend, location, bump_revision, origin, progress)
 
 

@@ -1,8 +1,12 @@
 """Encrypts the values and credentials in any backend.
 
-The record ``META_ENCRYPTION`` lists the keys that the member's data may have, and ``plain`` while some of it may not be
-encrypted. A key is added in the transaction that first uses it, and the others are removed only when nothing of theirs
-is left. So after any crash, the record tells which keys a start needs, and whether there is work to continue.
+The record ``META_ENCRYPTION`` lists the keys that the member's data may be encrypted with, and ``plain`` while some of
+it may not be encrypted. A key is added in the transaction that first uses it. The other keys are removed only when no
+data is encrypted with them any more. So after any crash, the record tells which keys a start needs, and whether a
+change of the key has to be continued.
+
+Each value is encrypted together with its *place* (see :mod:`twistedkv.storage.keyring`), so it cannot be moved to
+another row or record.
 """
 
 from __future__ import annotations
@@ -11,7 +15,7 @@ import pickle
 import struct
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, assert_never
+from typing import Any, Final, NamedTuple, Protocol, assert_never, runtime_checkable
 
 from twistedkv.storage.backend import (
     MAX_MAIN,
@@ -36,25 +40,61 @@ from twistedkv.storage.paging import KeyColumns, Page, scan_page
 from twistedkv.storage.previous import PreviousRow
 from twistedkv.storage.wal.base import WALLocation
 
-if TYPE_CHECKING:
-    from twistedkv.storage.sql.backend import SQLBackend
-
-PLAIN: Final = "plain"
-STEP_ROWS: Final = 500
+PLAIN: Final = "plain"  # stands for unencrypted data in a list of key IDs
+STEP_ROWS: Final = 500  # per transaction of a change of the key
 STEP_BYTES: Final = 1 << 20
 
-_SEALED: Final = (Bucket.AUTH, Bucket.AUTH_USERS, Bucket.AUTH_ROLES, Bucket.DIRECTORY, Bucket.DIRECTORY_EVENTS)
-_STATE: Final = (Bucket.META, META_ENCRYPTION)
-_PROGRESS: Final = (Bucket.META, b"encryption_progress")  # all records, and the rows up to this one, have the key
-# Earlier releases would serve ciphertext, but they refuse an unknown feature level. The real level has another name.
-_LEVEL: Final = (Bucket.CLUSTER, b"twistedkvFeatureLevel")
-_REAL_LEVEL: Final = (Bucket.CLUSTER, b"encrypted_level")
+_SEALED_BUCKETS: Final = (Bucket.AUTH, Bucket.AUTH_USERS, Bucket.AUTH_ROLES, Bucket.DIRECTORY, Bucket.DIRECTORY_EVENTS)
+
+# In Bucket.META during a change of the key: a packed revision. All records, and all rows up to that revision, are
+# encrypted with the current key.
+_PROGRESS: Final = b"encryption_progress"
+
+# In Bucket.CLUSTER. Earlier releases would serve ciphertext, but they refuse a feature level that they do not know.
+# So an encrypted database has such a level, and stores the real one under another name.
+_LEVEL: Final = b"twistedkvFeatureLevel"
+_REAL_LEVEL: Final = b"encrypted_level"
 _UNKNOWN_LEVEL: Final = b"1000000"
-_ROW: Final = struct.Struct(">xQQQq")  # with the key, the place of a row; that of a record begins with a letter
+
+# The place of a row: a zero byte, revision, create revision, version and lease, followed by the key. The place of a
+# record begins with a letter, so the two cannot be confused.
+_ROW_PLACE: Final = struct.Struct(">xQQQq")
+
+_Records = dict[tuple[Bucket, bytes], bytes | None]
+
+
+@runtime_checkable
+class Rewritable(Protocol):
+    """A backend that can overwrite rows, so that the key is changed in short steps. Others are replaced as a whole."""
+
+    @property
+    def newest(self) -> int:
+        """The packed revision of the last row."""
+
+    def overwrite(self, batch: Batch) -> None:
+        """Write records, and rows that exist already, in one transaction. If a server loses it, it is not repeated."""
+
+    def erase(self, convert: Callable[[bytes], bytes]) -> bool:
+        """Convert the stored key of the CA, and erase some deleted data. Returns whether all of it is erased."""
+
+
+class _Write(NamedTuple):
+    """A write that has not succeeded yet."""
+
+    batch: Batch  # as the caller has passed it
+    sealed: Batch
+    needed: list[str]  # the keys that the database needs after it
+
+
+class _RewriteEnd(NamedTuple):
+    """Where a change of the key ends. Without an end, new writes could keep the change from ever finishing."""
+
+    key_id: str
+    revision: int  # packed; all later rows were written with that key
 
 
 def encrypted(backend: Backend, keyring: Keyring | None) -> Backend:
-    """A backend that is not open yet, and its WAL, with encryption if there is a keyring."""
+    """Add encryption to a backend that is not open yet, if there is a keyring."""
     return backend if keyring is None else EncryptedBackend(backend, keyring)
 
 
@@ -72,15 +112,16 @@ def with_keyring(location: WALLocation | None, keyring: Keyring | None) -> WALLo
 
 
 def needed_keys(meta: Mapping[bytes, bytes], keyring: Keyring | None) -> list[str]:
-    """The IDs of the keys of a database with these records, and PLAIN if it may have values without any.
+    """The IDs of the keys that a database with these records needs, and PLAIN if it may have unencrypted values.
 
     Raises:
-        MissingKeyError: the keyring lacks one.
+        MissingKeyError: the keyring lacks one of them.
     """
     needed = meta.get(META_ENCRYPTION, PLAIN.encode()).decode("latin-1").split()
-    for each in needed:
-        if each != PLAIN and (keyring is None or each not in keyring.ids):
-            raise MissingKeyError("the database", each, keyring)
+    available = [] if keyring is None else keyring.ids
+    for key_id in needed:
+        if key_id != PLAIN and key_id not in available:
+            raise MissingKeyError("the database", key_id, keyring)
     return needed
 
 
@@ -88,21 +129,25 @@ def open_rows(keyring: Keyring, allows_plain: bool, rows: Iterable[RevisionRow])
     """Decrypt rows.
 
     Raises:
-        DamagedError: one is not as it was written.
+        DamagedError: a row is not as it was written.
     """
-    opened, place, new = [], _ROW.pack, tuple.__new__
+    new_row = tuple.__new__  # faster than the constructor, which is written in Python
+    opened = []
     for revision, key, created, version, lease, value, tombstone in rows:
-        if not (tombstone or (allows_plain and not keyring.knows(value))):
+        is_plain = tombstone or (allows_plain and not keyring.knows(value))
+        if not is_plain:
             try:
-                value = keyring.open(value, place(revision, created, version, lease) + key)
+                value = keyring.open(value, _ROW_PLACE.pack(revision, created, version, lease) + key)
             except (ValueError, struct.error) as error:
                 raise DamagedError(f"the database is damaged at revision {main_of(revision)}: {error}") from None
-        opened.append(new(RevisionRow, (revision, key, created, version, lease, value, tombstone)))
+        opened.append(new_row(RevisionRow, (revision, key, created, version, lease, value, tombstone)))
     return opened
 
 
 class EncryptedBackend:
-    """A :class:`Backend` in another one, with the same optional methods. It can also wrap the reader of a database.
+    """A :class:`Backend` that stores its data in another one, and has the same optional methods.
+
+    It can also wrap the reader of a database, as long as only the reader's methods are called.
 
     Attributes:
         needed: see :func:`needed_keys`.
@@ -112,13 +157,13 @@ class EncryptedBackend:
         self.inner: Backend = inner
         self.keyring = keyring
         self.needed = [PLAIN]
-        self._sql: SQLBackend | None = inner if hasattr(inner, "overwrite") else None
-        self._end = "", 0  # a key, and the row after which all have it; otherwise writes could outrun a change
-        self._began_empty = False  # then no row is plain
+        self._rewritable = inner if isinstance(inner, Rewritable) else None
+        self._rewrite_end: _RewriteEnd | None = None
+        self._unfinished: _Write | None = None
+        self._began_empty = False  # there were no rows when the database was opened, so all rows are encrypted
         location = Capabilities.of(inner).wal_location
         if location is not None and location.can_encrypt:
             with_keyring(location, keyring)
-        self._attempt: tuple[Batch, Batch, list[str]] | None = None  # a write that has failed, sealed, and its keys
         # Only declared names are passed on, so a new fast path of a backend cannot return ciphertext.
         # They are real attributes, because isinstance() with a protocol does not call __getattr__.
         for name, exposes in OPTIONAL.items():
@@ -126,71 +171,58 @@ class EncryptedBackend:
             if found is not None:
                 setattr(self, name, self._wrapped(found, exposes))
 
-    def _wrapped(self, attribute: Any, exposes: Exposes) -> Any:
-        """An optional method or attribute of the inner backend, as this one offers it; None if it does not."""
-        match exposes:
-            case Exposes.NOTHING:
-                return attribute
-            case Exposes.PAGE:
-                return partial(_converted, self._open_page, attribute)
-            case Exposes.COLUMNS:
-                return partial(_converted, self._columns, attribute)
-            case Exposes.PREVIOUS_ROWS:
-                return partial(_converted, self._previous, attribute)
-            case Exposes.RAW_VALUES:
-                return None
-            case _:
-                assert_never(exposes)
-
     def open(self) -> None:
         """See :meth:`Backend.open`. Writes nothing."""
         self.inner.open()
         self.check_keys()
 
     def check_keys(self) -> None:
-        """See :func:`needed_keys`."""
+        """Read which keys the database needs.
+
+        Raises:
+            MissingKeyError: the keyring lacks one of them.
+        """
         self.needed = needed_keys(self.inner.records(Bucket.META), self.keyring)
         self._began_empty = not self.inner.scan(0, last_of(MAX_MAIN), 1)
 
+    def note_unused(self) -> None:
+        """Declare that the database is new, so that the first start need not look for unencrypted data."""
+        self.needed = [self.keyring.current]
+
     def write(self, batch: Batch) -> None:
-        if self._attempt is None or self._attempt[0] is not batch:  # the backend recognizes a repeated one by identity
-            sealed, needed = self._seal(batch), self._with_current()
-            if needed != self.needed:
-                marks = _marks(needed)
-                if self.needed == [PLAIN]:
-                    marks[_REAL_LEVEL] = self.records(Bucket.CLUSTER).get(_LEVEL[1])
-                sealed.records = {**marks, **sealed.records}
-            self._attempt = batch, sealed, needed
-        self.inner.write(self._attempt[1])
-        self.needed, self._attempt = self._attempt[2], None
+        # A backend recognizes a repeated batch by its identity, so it must get the same sealed batch again.
+        if self._unfinished is None or self._unfinished.batch is not batch:
+            self._unfinished = self._prepare(batch)
+        self.inner.write(self._unfinished.sealed)
+        self.needed = self._unfinished.needed
+        self._unfinished = None
 
     def replace(self, batches: Iterable[Batch]) -> None:
-        needed = self._with_current()  # the former keys are still in free pages, and in the WAL
+        needed = self._needed_with_current()  # data with the former keys is still in free pages, and in the WAL
+        is_emptied = True
 
-        def sealed() -> Iterator[Batch]:
-            nonlocal needed
-            is_empty = True
+        def sealed_batches() -> Iterator[Batch]:
+            nonlocal is_emptied
             for batch in batches:
-                is_empty = False
+                is_emptied = False
                 yield self._seal(batch)
-            if is_empty:
-                needed = [PLAIN]
-            else:
-                yield Batch(records={key: value for key, value in _marks(needed).items() if value})
+            if not is_emptied:  # an emptied database must have no records at all
+                records = _key_records(needed)
+                yield Batch(records={name: value for name, value in records.items() if value is not None})
 
-        self.inner.replace(sealed())
-        self.needed = needed
+        self.inner.replace(sealed_batches())
+        self.needed = [PLAIN] if is_emptied else needed
 
     def records(self, bucket: Bucket) -> dict[bytes, bytes]:
-        found: dict[bytes, bytes] = self.inner.records(bucket)
-        if bucket in _SEALED:
+        found = self.inner.records(bucket)
+        if bucket in _SEALED_BUCKETS:
             return {key: self._open_record(bucket, key, record) for key, record in found.items()}
         if bucket is Bucket.META:
-            return {key: record for key, record in found.items() if (bucket, key) not in (_STATE, _PROGRESS)}
-        if bucket is Bucket.CLUSTER and found.get(_LEVEL[1]) == _UNKNOWN_LEVEL:
-            del found[_LEVEL[1]]
-            if _REAL_LEVEL[1] in found:
-                found[_LEVEL[1]] = found.pop(_REAL_LEVEL[1])
+            return {key: record for key, record in found.items() if key not in (META_ENCRYPTION, _PROGRESS)}
+        if bucket is Bucket.CLUSTER and found.get(_LEVEL) == _UNKNOWN_LEVEL:
+            del found[_LEVEL]
+            if _REAL_LEVEL in found:
+                found[_LEVEL] = found.pop(_REAL_LEVEL)
         return found
 
     def scan(self, first: int, last: int, limit: int) -> list[RevisionRow]:
@@ -223,46 +255,62 @@ class EncryptedBackend:
     # --- a change of the key: these three methods, in this order ------------------------------------------
 
     def rewrite_some(self) -> bool:
-        """Give the next records or rows the current key, in one transaction. Returns whether all have it."""
-        if self._attempt is not None:
+        """Encrypt the next records or rows with the current key, in one transaction. Returns whether all are done."""
+        if self._unfinished is not None:
             raise BackendError("the database accepts no changes")
-        if self.needed != self._with_current():
-            try:
-                self.write(Batch())
-            finally:
-                self._attempt = None  # nobody repeats this batch, and the next one has the same records
+        self._record_current_key()
         # The progress is read again, because a server may lose the last steps, and a snapshot may replace everything.
-        done, batch = int(self.inner.records(Bucket.META).get(_PROGRESS[1], b"-1")), Batch()
-        if self._sql is None:
-            if done < 0:
-                self._rewrite_all()
-            return True
-        if done < 0:
-            batch.records = {(each, key): value for each in _SEALED for key, value in self.records(each).items()}
-        if self._end[0] != self.keyring.current:
-            self._end = self.keyring.current, self._sql.newest
-        rows, has_more = scan_page(self.inner, done + 1, self._end[1], STEP_ROWS, STEP_BYTES)
-        batch.rows = self._open_rows(row for row in rows if not (row.tombstone or self.keyring.is_current(row.value)))
-        batch.records[_PROGRESS] = b"%d" % (rows[-1].revision if rows else max(done, 0))
-        self._sql.overwrite(self._seal(batch))
-        return not has_more
+        stored = self.inner.records(Bucket.META).get(_PROGRESS)
+        progress = None if stored is None else int(stored)
+        if self._rewritable is not None:
+            return self._rewrite_step(self._rewritable, progress)
+        if progress is None:
+            self._rewrite_all()
+        return True
 
     def erase_some(self) -> bool:
         """Take a step to remove from the files what was overwritten or deleted. Returns whether that is complete."""
-        return self._sql.erase(partial(reseal_authority, self.keyring)) if self._sql else bool(self.inner.defragment())
+        if self._rewritable is None:
+            return bool(self.inner.defragment())
+        return self._rewritable.erase(partial(reseal_authority, self.keyring))
 
     def forget_former_keys(self) -> None:
         """Record durably that only the current key is needed. Call :meth:`rewrite_some` right before."""
-        marks = Batch(records=_marks([self.keyring.current]))
-        if self._sql:
-            self._sql.overwrite(marks)  # if a server loses the steps, it must lose this, too
+        needed = [self.keyring.current]
+        batch = Batch(records=_key_records(needed))
+        if self._rewritable is None:
+            self.inner.write(batch)
         else:
-            self.inner.write(marks)
+            self._rewritable.overwrite(batch)  # if a server loses the steps, it must lose this, too
         self.inner.sync()
-        self.needed = [self.keyring.current]
+        self.needed = needed
+
+    def _record_current_key(self) -> None:
+        """Make the current key the first of the needed ones, before any data is rewritten with it."""
+        if self.needed != self._needed_with_current():
+            write = self._prepare(Batch())
+            self.inner.write(write.sealed)
+            self.needed = write.needed
+
+    def _rewrite_step(self, database: Rewritable, progress: int | None) -> bool:
+        """Rewrite the next rows, and in the first step all records. Returns whether no rows are left."""
+        batch = Batch()
+        if progress is None:
+            for bucket in _SEALED_BUCKETS:
+                batch.records.update({(bucket, key): record for key, record in self.records(bucket).items()})
+        if self._rewrite_end is None or self._rewrite_end.key_id != self.keyring.current:
+            self._rewrite_end = _RewriteEnd(self.keyring.current, database.newest)
+        first = 0 if progress is None else progress + 1
+        page = scan_page(self.inner, first, self._rewrite_end.revision, STEP_ROWS, STEP_BYTES)
+        outdated = [row for row in page.rows if not row.tombstone and not self.keyring.is_current(row.value)]
+        batch.rows = self._open_rows(outdated)
+        done = page.rows[-1].revision if page.rows else progress or 0
+        batch.records[Bucket.META, _PROGRESS] = b"%d" % done
+        database.overwrite(self._seal(batch))
+        return not page.more
 
     def _rewrite_all(self) -> None:
-        """Other backends cannot overwrite a row. They cannot be read while they are replaced, hence the file."""
+        """Replace the whole content. It goes through a file, because a backend cannot be read while it is replaced."""
         with temporary_file(is_encrypted=True) as file:
             count = 0
             for batch in batches_of(self):
@@ -270,32 +318,75 @@ class EncryptedBackend:
                 count += 1
             file.seek(0)
             self.replace(pickle.load(file) for _ in range(count))
-        self.inner.write(Batch(records={_PROGRESS: b"0"}))
+        self.inner.write(Batch(records={(Bucket.META, _PROGRESS): b"0"}))
 
-    def _with_current(self) -> list[str]:
-        return list(dict.fromkeys([self.keyring.current, *self.needed]))
+    # --- writing ------------------------------------------------------------------------------------------
+
+    def _needed_with_current(self) -> list[str]:
+        """The keys that the database needs after a write, the current one first."""
+        current = self.keyring.current
+        return [current, *(key_id for key_id in self.needed if key_id != current)]
+
+    def _prepare(self, batch: Batch) -> _Write:
+        """Encrypt a batch. If it is the first one with the current key, it also records that key."""
+        sealed = self._seal(batch)
+        needed = self._needed_with_current()
+        if needed != self.needed:
+            records = _key_records(needed)
+            if self.needed == [PLAIN]:  # encryption begins, so the unknown level replaces the real one
+                records[Bucket.CLUSTER, _REAL_LEVEL] = self.records(Bucket.CLUSTER).get(_LEVEL)
+            sealed.records = {**records, **sealed.records}
+        return _Write(batch, sealed, needed)
 
     def _seal(self, batch: Batch) -> Batch:
-        seal, place, new, rows = self.keyring.seal, _ROW.pack, tuple.__new__, []
-        for revision, key, created, version, lease, value, tombstone in batch.rows:
-            if not tombstone:
-                value = seal(value, place(revision, created, version, lease) + key)
-            rows.append(new(RevisionRow, (revision, key, created, version, lease, value, bool(tombstone))))
-        records = {}
+        records: _Records = {}
         for (bucket, key), record in batch.records.items():
-            if record is not None and bucket in _SEALED:
-                head = _readable_part(bucket, record)
-                record = head + seal(record[len(head) :], _place(bucket, key, head))
-            records[_REAL_LEVEL if (bucket, key) == _LEVEL else (bucket, key)] = record
-        return Batch(rows, records, batch.times)
+            if record is not None and bucket in _SEALED_BUCKETS:
+                record = self._seal_record(bucket, key, record)
+            if bucket is Bucket.CLUSTER and key == _LEVEL:
+                key = _REAL_LEVEL
+            records[bucket, key] = record
+        return Batch(self._seal_rows(batch.rows), records, batch.times)
+
+    def _seal_rows(self, rows: Iterable[RevisionRow]) -> list[RevisionRow]:
+        seal = self.keyring.seal
+        new_row = tuple.__new__  # faster than the constructor, which is written in Python
+        sealed = []
+        for revision, key, created, version, lease, value, tombstone in rows:
+            if not tombstone:
+                value = seal(value, _ROW_PLACE.pack(revision, created, version, lease) + key)
+            sealed.append(new_row(RevisionRow, (revision, key, created, version, lease, value, bool(tombstone))))
+        return sealed
+
+    def _seal_record(self, bucket: Bucket, key: bytes, record: bytes) -> bytes:
+        head = _readable_head(bucket, record)
+        return head + self.keyring.seal(record[len(head) :], _record_place(bucket, key, head))
+
+    # --- reading ------------------------------------------------------------------------------------------
+
+    def _wrapped(self, attribute: Any, exposes: Exposes) -> Any:
+        """An optional method or attribute of the inner backend, as this one offers it; None if it does not."""
+        match exposes:
+            case Exposes.NOTHING:
+                return attribute
+            case Exposes.PAGE:
+                return partial(_converted, self._open_page, attribute)
+            case Exposes.COLUMNS:
+                return partial(_converted, self._correct_columns, attribute)
+            case Exposes.PREVIOUS_ROWS:
+                return partial(_converted, self._correct_previous, attribute)
+            case Exposes.RAW_VALUES:
+                return None
+            case _:
+                assert_never(exposes)
 
     def _open_record(self, bucket: Bucket, key: bytes, record: bytes) -> bytes:
-        head = _readable_part(bucket, record)
+        head = _readable_head(bucket, record)
         rest = record[len(head) :]
         if PLAIN in self.needed and not self.keyring.knows(rest):
             return record
         try:
-            return head + self.keyring.open(rest, _place(bucket, key, head))
+            return head + self.keyring.open(rest, _record_place(bucket, key, head))
         except ValueError as error:
             raise DamagedError(f"the database is damaged in a record of {bucket.value}: {error}") from None
 
@@ -305,33 +396,44 @@ class EncryptedBackend:
     def _open_page(self, page: Page) -> Page:
         return Page(self._open_rows(page.rows), page.more)
 
-    def _length(self, stored: int) -> int:
+    def _correct_columns(self, columns: KeyColumns) -> KeyColumns:
+        return columns._replace(value_bytes=list(map(self._value_bytes, columns.value_bytes)))
+
+    def _correct_previous(self, found: dict[int, PreviousRow]) -> dict[int, PreviousRow]:
+        return {later: PreviousRow(row.revision, self._value_bytes(row.value_bytes)) for later, row in found.items()}
+
+    def _value_bytes(self, stored_bytes: int) -> int:
         """The length of a value, which is only used to plan memory. It is too high while some values may be plain."""
         is_sealed = self._began_empty or PLAIN not in self.needed
-        return stored - OVERHEAD_BYTES if is_sealed and stored >= OVERHEAD_BYTES else stored
-
-    def _columns(self, columns: KeyColumns) -> KeyColumns:
-        return columns._replace(value_bytes=list(map(self._length, columns.value_bytes)))
-
-    def _previous(self, found: dict[int, PreviousRow]) -> dict[int, PreviousRow]:
-        return {later: PreviousRow(row.revision, self._length(row.value_bytes)) for later, row in found.items()}
+        if is_sealed and stored_bytes >= OVERHEAD_BYTES:
+            return stored_bytes - OVERHEAD_BYTES
+        return stored_bytes
 
 
 def _converted(convert: Callable[[Any], Any], method: Callable[..., Any], *arguments: Any, **named: Any) -> Any:
     return convert(method(*arguments, **named))
 
 
-def _marks(needed: list[str]) -> dict[tuple[Bucket, bytes], bytes | None]:
-    return {_STATE: " ".join(needed).encode(), _PROGRESS: None, _LEVEL: _UNKNOWN_LEVEL}
+def _key_records(needed: list[str]) -> _Records:
+    """The records that list the needed keys, reset the progress of a change, and keep earlier releases out."""
+    return {
+        (Bucket.META, META_ENCRYPTION): " ".join(needed).encode(),
+        (Bucket.META, _PROGRESS): None,
+        (Bucket.CLUSTER, _LEVEL): _UNKNOWN_LEVEL,
+    }
 
 
-def _readable_part(bucket: Bucket, record: bytes) -> bytes:
-    """All of a v2 node but its value, for the views; nothing of other records."""
+def _readable_head(bucket: Bucket, record: bytes) -> bytes:
+    """The beginning of a record that is not encrypted.
+
+    Of a v2 node that is all but the value, because the SQL views show it. Other records are encrypted entirely.
+    """
     if bucket is not Bucket.DIRECTORY or len(record) < NODE.size or record.startswith(MARK):
         return b""
-    end: int = NODE.size + NODE.unpack_from(record)[-1]
+    *_, path_bytes = NODE.unpack_from(record)
+    end: int = NODE.size + path_bytes
     return record[:end] if end <= len(record) else b""
 
 
-def _place(bucket: Bucket, key: bytes, head: bytes) -> bytes:
+def _record_place(bucket: Bucket, key: bytes, head: bytes) -> bytes:
     return b"%b %d %b%b" % (bucket.value.encode(), len(key), key, head)
