@@ -86,13 +86,6 @@ class _Write(NamedTuple):
     needed: list[str]  # the keys that the database needs after it
 
 
-class _RewriteEnd(NamedTuple):
-    """Where a change of the key ends. Without an end, new writes could keep the change from ever finishing."""
-
-    key_id: str
-    revision: int  # packed; all later rows were written with that key
-
-
 def encrypted(backend: Backend, keyring: Keyring | None) -> Backend:
     """Add encryption to a backend that is not open yet, if there is a keyring."""
     return backend if keyring is None else EncryptedBackend(backend, keyring)
@@ -158,7 +151,9 @@ class EncryptedBackend:
         self.keyring = keyring
         self.needed = [PLAIN]
         self._rewritable = inner if isinstance(inner, Rewritable) else None
-        self._rewrite_end: _RewriteEnd | None = None
+        # The packed revision at which the present change of the key ends, because all later rows have the current key.
+        # Without an end, new writes could keep the change from ever finishing.
+        self._rewrite_end: int | None = None
         self._unfinished: _Write | None = None
         self._began_empty = False  # there were no rows when the database was opened, so all rows are encrypted
         location = Capabilities.of(inner).wal_location
@@ -182,19 +177,19 @@ class EncryptedBackend:
         Raises:
             MissingKeyError: the keyring lacks one of them.
         """
-        self.needed = needed_keys(self.inner.records(Bucket.META), self.keyring)
+        self._set_needed(needed_keys(self.inner.records(Bucket.META), self.keyring))
         self._began_empty = not self.inner.scan(0, last_of(MAX_MAIN), 1)
 
     def note_unused(self) -> None:
         """Declare that the database is new, so that the first start need not look for unencrypted data."""
-        self.needed = [self.keyring.current]
+        self._set_needed([self.keyring.current])
 
     def write(self, batch: Batch) -> None:
         # A backend recognizes a repeated batch by its identity, so it must get the same sealed batch again.
         if self._unfinished is None or self._unfinished.batch is not batch:
             self._unfinished = self._prepare(batch)
         self.inner.write(self._unfinished.sealed)
-        self.needed = self._unfinished.needed
+        self._set_needed(self._unfinished.needed)
         self._unfinished = None
 
     def replace(self, batches: Iterable[Batch]) -> None:
@@ -211,7 +206,8 @@ class EncryptedBackend:
                 yield Batch(records={name: value for name, value in records.items() if value is not None})
 
         self.inner.replace(sealed_batches())
-        self.needed = [PLAIN] if is_emptied else needed
+        self._set_needed([PLAIN] if is_emptied else needed)
+        self._unfinished = None  # it belongs to the replaced data, so nobody repeats it
 
     def records(self, bucket: Bucket) -> dict[bytes, bytes]:
         found = self.inner.records(bucket)
@@ -283,14 +279,14 @@ class EncryptedBackend:
         else:
             self._rewritable.overwrite(batch)  # if a server loses the steps, it must lose this, too
         self.inner.sync()
-        self.needed = needed
+        self._set_needed(needed)
 
     def _record_current_key(self) -> None:
         """Make the current key the first of the needed ones, before any data is rewritten with it."""
         if self.needed != self._needed_with_current():
             write = self._prepare(Batch())
             self.inner.write(write.sealed)
-            self.needed = write.needed
+            self._set_needed(write.needed)
 
     def _rewrite_step(self, database: Rewritable, progress: int | None) -> bool:
         """Rewrite the next rows, and in the first step all records. Returns whether no rows are left."""
@@ -298,10 +294,10 @@ class EncryptedBackend:
         if progress is None:
             for bucket in _SEALED_BUCKETS:
                 batch.records.update({(bucket, key): record for key, record in self.records(bucket).items()})
-        if self._rewrite_end is None or self._rewrite_end.key_id != self.keyring.current:
-            self._rewrite_end = _RewriteEnd(self.keyring.current, database.newest)
+        if self._rewrite_end is None:
+            self._rewrite_end = database.newest
         first = 0 if progress is None else progress + 1
-        page = scan_page(self.inner, first, self._rewrite_end.revision, STEP_ROWS, STEP_BYTES)
+        page = scan_page(self.inner, first, self._rewrite_end, STEP_ROWS, STEP_BYTES)
         outdated = [row for row in page.rows if not row.tombstone and not self.keyring.is_current(row.value)]
         batch.rows = self._open_rows(outdated)
         done = page.rows[-1].revision if page.rows else progress or 0
@@ -326,6 +322,11 @@ class EncryptedBackend:
         """The keys that the database needs after a write, the current one first."""
         current = self.keyring.current
         return [current, *(key_id for key_id in self.needed if key_id != current)]
+
+    def _set_needed(self, needed: list[str]) -> None:
+        if needed != self.needed:
+            self._rewrite_end = None  # rows after the former end may have a key that is no longer the current one
+        self.needed = needed
 
     def _prepare(self, batch: Batch) -> _Write:
         """Encrypt a batch. If it is the first one with the current key, it also records that key."""
