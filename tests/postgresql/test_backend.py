@@ -15,8 +15,9 @@ from twistedkv.storage.contract import EVERYTHING, FROM_KEY, put, tombstone
 from twistedkv.storage.postgresql import dialect as postgresql
 from twistedkv.storage.postgresql.dialect import PostgreSQL
 from twistedkv.storage.sql import commits
-from twistedkv.storage.sql.backend import SQLBackend, newest_indexed
+from twistedkv.storage.sql.backend import SQLBackend
 from twistedkv.storage.sql.commits import DatabaseChangedError
+from twistedkv.storage.sql.queries.sets import queries_of
 
 APPLIED = (Bucket.META, b"applied")
 
@@ -245,7 +246,7 @@ class SharedServerTests(SynchronousTestCase):
         """A start reads only the end of the index by key, so that more keys do not delay the takeover of a standby."""
         self.backend.write(Batch([put(main, b"key%d" % main) for main in range(2, 5000)]))
         self.backend.range_at(b"", FROM_KEY, EVERYTHING)  # updates the index
-        newest = newest_indexed(PostgreSQL(self.url))
+        newest = queries_of(PostgreSQL(self.url)).newest_indexed
         query = newest.compile(dialect=dialect(), compile_kwargs={"literal_binds": True})
         with connect(self.url) as connection:
             connection.execute("SET enable_sort = off")

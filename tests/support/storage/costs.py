@@ -14,7 +14,7 @@ from twistedkv.storage.contract import EVERYTHING, FROM_KEY, put, tombstone
 from twistedkv.storage.memory import MemoryBackend
 from twistedkv.storage.paging import compact_step
 from twistedkv.storage.sql import backend as sql
-from twistedkv.storage.sql import compaction, pages, rows
+from twistedkv.storage.sql.queries import compaction, pages, rows
 from twistedkv.storage.sql.schema import HEAD_BYTES
 
 _HEAD, _LAST_HEAD = b"m" * HEAD_BYTES, b"\xff" * HEAD_BYTES

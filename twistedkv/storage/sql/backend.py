@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
-from functools import cache, cached_property
+from functools import cache
 from itertools import chain, starmap
 from operator import attrgetter, itemgetter
 from typing import Any
@@ -57,20 +57,10 @@ from twistedkv.storage.previous import PreviousRow
 from twistedkv.storage.sql.checks.records import SUMS, read_records, read_sums, sum_of, sums_record
 from twistedkv.storage.sql.checks.rows import Gaps, add_checksums, check_entries, check_exist, check_previous, unchecked
 from twistedkv.storage.sql.commits import MARK, Commits, DatabaseChangedError
-from twistedkv.storage.sql.compaction import Compaction
-from twistedkv.storage.sql.dialect import NO_LIMIT, Dialect, SeekingDialect, disconnect
+from twistedkv.storage.sql.dialect import NO_LIMIT, Dialect, disconnect
 from twistedkv.storage.sql.longkeys import restore, shorten
-from twistedkv.storage.sql.pages import KeyPages
-from twistedkv.storage.sql.plain import (
-    PlainCompaction,
-    PlainKeyPages,
-    PlainPreviousRows,
-    PlainRevisionTimes,
-    PlainRowPages,
-)
-from twistedkv.storage.sql.previous import PreviousRows
+from twistedkv.storage.sql.queries.sets import queries_of
 from twistedkv.storage.sql.reader import SQLReader
-from twistedkv.storage.sql.rows import RowPages
 from twistedkv.storage.sql.schema import (
     STATE,
     authority,
@@ -82,7 +72,6 @@ from twistedkv.storage.sql.schema import (
     revision_times,
     revisions,
 )
-from twistedkv.storage.sql.times import RevisionTimes
 from twistedkv.storage.sql.views.queries import update_views
 from twistedkv.storage.wal.base import WALLocation
 
@@ -111,8 +100,7 @@ class SQLBackend:
         self.set_aside = getattr(dialect, "set_aside", None)
         self._dialect = dialect
         self._gaps = Gaps(lambda: self.records(Bucket.META))
-        self._seeking = dialect if isinstance(dialect, SeekingDialect) else None
-        self._times = RevisionTimes() if self._seeking else PlainRevisionTimes()
+        self._queries = queries_of(dialect)
         self._index_rows = index_rows(dialect)
         self._engine: Engine | None = None
         self._connection: Connection | None = None
@@ -221,7 +209,7 @@ class SQLBackend:
 
     def scan_page(self, first: int, last: int, limit: int, limit_bytes: int) -> Page:
         with self._connected() as connection:
-            page = self._rows.scan(connection, first, last, limit, limit_bytes)
+            page = self._queries.rows.scan(connection, first, last, limit, limit_bytes)
         self._gaps.check(first, [row[0] for row in page.rows], 0 if page.more else min(last, self._newest))
         return page
 
@@ -255,16 +243,18 @@ class SQLBackend:
 
     def rows_page(self, revisions: Sequence[int], limit_bytes: int) -> Page:
         with self._connected() as connection:
-            return self._rows.rows(connection, revisions, limit_bytes)
+            return self._queries.rows.rows(connection, revisions, limit_bytes)
 
     def range_at(self, key: bytes, range_end: bytes | None, last: int) -> list[RevisionRow]:
         with self._connected() as connection:
             self._catch_up(connection, last)
             if range_end is None:
-                return self._rows.key_at(connection, key, last)
+                return self._queries.rows.key_at(connection, key, last)
             found: list[RevisionRow] = []
-            for some in in_slices(self._key_pages.columns(connection, key, range_end, last, 0).revisions, SLICE.items):
-                found += sorted(self._rows.rows(connection, some, NO_LIMIT).rows, key=attrgetter("key"))
+            for some in in_slices(
+                self._queries.keys.columns(connection, key, range_end, last, 0).revisions, SLICE.items
+            ):
+                found += sorted(self._queries.rows.rows(connection, some, NO_LIMIT).rows, key=attrgetter("key"))
             return found
 
     def keys_at(self, key: bytes, range_end: bytes | None, last: int, limit: int) -> list[RevisionRow]:
@@ -274,7 +264,7 @@ class SQLBackend:
     def columns_at(self, key: bytes, range_end: bytes | None, last: int, limit: int) -> KeyColumns:
         with self._connected() as connection:
             self._catch_up(connection, last)
-            return self._key_pages.columns(connection, key, range_end, last, limit)
+            return self._queries.keys.columns(connection, key, range_end, last, limit)
 
     def last_indexed(self) -> int:
         with self._connected():
@@ -283,7 +273,7 @@ class SQLBackend:
     def count_at(self, key: bytes, range_end: bytes | None, last: int) -> int:
         with self._connected() as connection:
             self._catch_up(connection, last)
-            return self._key_pages.count(connection, key, range_end, last)
+            return self._queries.keys.count(connection, key, range_end, last)
 
     def surviving(self, first: int, last: int, compacted: int, limit: int) -> list[RevisionRow]:
         return self.surviving_page(first, last, compacted, limit, NO_LIMIT).rows
@@ -294,7 +284,7 @@ class SQLBackend:
             return self.scan_page(first, last, limit, limit_bytes)
         with self._connected() as connection:
             self._catch_up(connection, last)
-            return self._rows.surviving(connection, first, last, bound, limit, limit_bytes)
+            return self._queries.rows.surviving(connection, first, last, bound, limit, limit_bytes)
 
     def compact(self, compacted: int, after: int, limit: int) -> tuple[int, int]:
         bound = last_of(compacted)
@@ -303,33 +293,33 @@ class SQLBackend:
             if self._is_new:  # the server may have lost the deletions up to ``after``, so begin again
                 after, self._is_new = 0, False
             with self._transaction(connection):
-                deleted, stop = self._compaction.step(connection, bound, after, limit)
+                deleted, stop = self._queries.compaction.step(connection, bound, after, limit)
                 if stop:
-                    self._times.drop_unused(connection, main_of(after), main_of(stop))
+                    self._queries.times.drop_unused(connection, main_of(after), main_of(stop))
                 return deleted, stop
 
     def previous_rows(self, revisions: Sequence[int]) -> dict[int, PreviousRow]:
         with self._connected() as connection:
             self._catch_up(connection, max(revisions, default=0))
-            found = self._previous.find(connection, revisions)
+            found = self._queries.previous.find(connection, revisions)
             check_previous(self._dialect, connection, revisions, found, lambda: compacted_in(self))
             return found
 
     def last_time(self) -> RevisionTime | None:
         with self._connected() as connection:
-            return self._times.last(connection)
+            return self._queries.times.last(connection)
 
     def times(self, revisions: Sequence[int]) -> list[int]:
         with self._connected() as connection:
-            return self._times.seconds(connection, revisions)
+            return self._queries.times.seconds(connection, revisions)
 
     def first_after(self, seconds: Sequence[int]) -> list[int]:
         with self._connected() as connection:
-            return self._times.first_after(connection, seconds)
+            return self._queries.times.first_after(connection, seconds)
 
     def scan_times(self, first: int, last: int, limit: int) -> list[RevisionTime]:
         with self._connected() as connection:
-            return self._times.scan(connection, first, last, limit)
+            return self._queries.times.scan(connection, first, last, limit)
 
     def size(self) -> Size:
         with self._connected() as connection:
@@ -411,23 +401,6 @@ class SQLBackend:
                     self._write_batch(connection, Batch(records={**records}))
         return bool(found)
 
-    # Building all queries would take 20 ms, and most commands need few of them.
-    @cached_property
-    def _rows(self) -> RowPages | PlainRowPages:
-        return RowPages(self._seeking) if self._seeking else PlainRowPages(self._dialect)
-
-    @cached_property
-    def _previous(self) -> PreviousRows | PlainPreviousRows:
-        return PreviousRows(self._seeking) if self._seeking else PlainPreviousRows(self._dialect)
-
-    @cached_property
-    def _key_pages(self) -> KeyPages | PlainKeyPages:
-        return KeyPages(self._seeking) if self._seeking else PlainKeyPages(self._dialect)
-
-    @cached_property
-    def _compaction(self) -> Compaction | PlainCompaction:
-        return Compaction(self._seeking) if self._seeking else PlainCompaction(self._dialect)
-
     def _compile(self, table: Table, deletes: bool, count: int) -> str:
         """The SQL text to write ``count`` rows or records, or to delete ``count`` records by their keys."""
         if deletes:
@@ -443,7 +416,7 @@ class SQLBackend:
     def _find_ends(self, connection: Connection) -> None:
         self._newest = connection.execute(select(func.max(revisions.c.revision))).scalar() or 0
         # Compaction may have deleted the last indexed rows, so this may be too low; but no row after it is indexed.
-        self._indexed = connection.execute(newest_indexed(self._dialect)).scalar() or 0
+        self._indexed = connection.execute(self._queries.newest_indexed).scalar() or 0
         behind = select(func.count()).where(revisions.c.revision > self._indexed)
         self._unindexed_rows = connection.execute(behind).scalar_one()
 
@@ -576,15 +549,6 @@ class SQLBackend:
             connection.rollback()
         if connection.invalidated:
             self._disconnect()
-
-
-def newest_indexed(dialect: Dialect) -> Select[int]:
-    """The query for the last revision in ``key_revisions``, whose maximum would be found only by reading all of it."""
-    revision, entry = revisions.c.revision, key_revisions.c
-    found = select(entry.revision).where(dialect.equal(entry.key, revisions.c.key), entry.revision == revision)
-    # Other databases may turn EXISTS into a join that reads all entries.
-    indexed = found.exists() if isinstance(dialect, SeekingDialect) else found.scalar_subquery().is_not(None)
-    return select(revision).where(indexed).order_by(revision.desc()).limit(1)
 
 
 def parse_url(url: str) -> URL:

@@ -305,7 +305,7 @@ class Dialect(ABC):
 class SeekingDialect(Dialect):
     """A database that can seek in an index with a value from an outer row, and join many rows into one.
 
-    It gets queries that need fewer round trips than those of :mod:`twistedkv.storage.sql.plain`. Its ``key_revisions``
+    It gets queries that need fewer round trips than the portable ones in ``queries/plain.py``. Its ``key_revisions``
     has whole keys, even if only their heads are indexed.
     """
 

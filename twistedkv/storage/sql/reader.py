@@ -13,10 +13,9 @@ from twistedkv.storage.keyring import Keyring
 from twistedkv.storage.paging import PAGE_BYTES, Page
 from twistedkv.storage.sql.checks.records import SUMS, read_records
 from twistedkv.storage.sql.commits import MARK
-from twistedkv.storage.sql.dialect import NO_LIMIT, Dialect, SeekingDialect
+from twistedkv.storage.sql.dialect import NO_LIMIT, Dialect
 from twistedkv.storage.sql.longkeys import restore
-from twistedkv.storage.sql.plain import PlainRowPages
-from twistedkv.storage.sql.rows import RowPages
+from twistedkv.storage.sql.queries.sets import queries_of
 from twistedkv.storage.sql.schema import (
     buckets,
     check_version,
@@ -29,11 +28,11 @@ from twistedkv.storage.sql.schema import (
     revisions,
     schema_version,
 )
-from twistedkv.storage.sql.times import RevisionTimes
 from twistedkv.storage.wal.format import Recovered
 
 WAL_TABLE = raft_log.name  # exists if the member keeps its WAL in the database
 _ROWS_AT_A_TIME = 1_000
+_CHECKSUMS_VERSION = 6  # the first schema with checksums
 
 
 class IndexGaps(NamedTuple):
@@ -64,8 +63,7 @@ class SQLReader:
         dialect.begin_reading(connection, sorted(self._tables))
         self.version = connection.execute(select(schema_version.c.version)).scalar_one()
         check_version(dialect.display_url, self.version)
-        self._rows = self._pages(5)  # without checksums; see verify()
-        self._times = RevisionTimes()
+        self._queries = queries_of(dialect, _CHECKSUMS_VERSION - 1)  # they ignore the checksums; see verify()
 
     def missing_tables(self) -> list[str]:
         """The tables of this schema that do not exist. Without them, the other methods fail."""
@@ -109,13 +107,13 @@ class SQLReader:
 
     def scan_page(self, first: int, last: int, limit: int, limit_bytes: int) -> Page:
         """See :func:`~twistedkv.storage.paging.scan_page`."""
-        return self._rows.scan(self._connection, first, last, limit, limit_bytes)
+        return self._queries.rows.scan(self._connection, first, last, limit, limit_bytes)
 
     def scan_times(self, first: int, last: int, limit: int) -> list[RevisionTime]:
         """Up to ``limit`` times with ``first <= revision <= last`` (main, both inclusive), ascending."""
         if revision_times.name not in self._tables:  # before schema 3
             return []
-        return self._times.scan(self._connection, first, last, limit)
+        return self._queries.times.scan(self._connection, first, last, limit)
 
     def verify(self) -> None:
         """Compare all records and rows with their checksums, which the other methods ignore.
@@ -123,17 +121,17 @@ class SQLReader:
         Raises:
             DamagedError: one does not match.
         """
-        if self.version < 6:
+        if self.version < _CHECKSUMS_VERSION:
             return
         for bucket in Bucket:
             read_records(self._dialect, self._connection, bucket)
-        pages, first = self._pages(self.version), 0
-        while rows := pages.scan(self._connection, first, NO_LIMIT, _ROWS_AT_A_TIME, PAGE_BYTES).rows:
+        verifying = queries_of(self._dialect, self.version).rows
+        first = 0
+        while True:
+            rows = verifying.scan(self._connection, first, NO_LIMIT, _ROWS_AT_A_TIME, PAGE_BYTES).rows
+            if not rows:
+                return
             first = rows[-1].revision + 1
-
-    def _pages(self, version: int) -> RowPages | PlainRowPages:
-        dialect = self._dialect
-        return RowPages(dialect, version) if isinstance(dialect, SeekingDialect) else PlainRowPages(dialect, version)
 
     def index_gaps(self) -> IndexGaps:
         """Compare ``key_revisions`` with the rows. Rows after its last entry do not count, because it may lag."""
@@ -150,7 +148,7 @@ class SQLReader:
         if self.version < 4:
             return 0
         entry = key_revisions.c
-        end = None if self.version >= 6 else -1  # without the checksum
+        end = None if self.version >= _CHECKSUMS_VERSION else -1  # without the checksum
         differs = or_(*map(ne, entry[2:end], entries_of_rows.selected_columns[2:end]))
         is_same = self._dialect.indexed(revisions.c.key) == entry.key
         row = exists().where(revisions.c.revision == entry.revision, is_same, differs)

@@ -33,11 +33,11 @@ from twistedkv.storage.backend import FROM_KEY, MAX_MAIN, DamagedError, Revision
 from twistedkv.storage.checksums import verified_entries, verified_rows
 from twistedkv.storage.paging import KeyColumns, Page, take_page
 from twistedkv.storage.previous import PreviousRow
-from twistedkv.storage.sql import compaction
 from twistedkv.storage.sql.dialect import NO_LIMIT, Dialect, Query, constant
-from twistedkv.storage.sql.pages import PART_ENTRIES, SAMPLE_ENTRIES, after_prefix
+from twistedkv.storage.sql.queries import compaction
+from twistedkv.storage.sql.queries.pages import PART_ENTRIES, SAMPLE_ENTRIES, after_prefix
+from twistedkv.storage.sql.queries.times import RevisionTimes
 from twistedkv.storage.sql.schema import DELETED, VERSION, key_revisions, revision_times, revisions, row_columns
-from twistedkv.storage.sql.times import RevisionTimes
 
 ROWS_PER_SELECT = 500
 FIRST_ROWS = 64  # of a page, which a few large ones may fill

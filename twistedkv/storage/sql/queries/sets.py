@@ -1,0 +1,114 @@
+"""The set of queries that a dialect gets. The backend and the reader use it without knowing which one it is.
+
+Each query is built when it is first needed, because building all would take 20 ms, and most commands need few of them.
+"""
+
+from __future__ import annotations
+
+from functools import cached_property
+
+from sqlalchemy import Select, select
+
+from twistedkv.storage.sql.dialect import Dialect, SeekingDialect
+from twistedkv.storage.sql.queries.compaction import Compaction
+from twistedkv.storage.sql.queries.pages import KeyPages
+from twistedkv.storage.sql.queries.plain import (
+    PlainCompaction,
+    PlainKeyPages,
+    PlainPreviousRows,
+    PlainRevisionTimes,
+    PlainRowPages,
+)
+from twistedkv.storage.sql.queries.previous import PreviousRows
+from twistedkv.storage.sql.queries.rows import RowPages
+from twistedkv.storage.sql.queries.times import RevisionTimes
+from twistedkv.storage.sql.schema import VERSION, key_revisions, revisions
+
+
+class PlainQueries:
+    """The queries that any SQL database answers from its indexes.
+
+    Args:
+        version: of the schema; it decides which columns a row has.
+    """
+
+    def __init__(self, dialect: Dialect, version: int) -> None:
+        self._dialect = dialect
+        self._version = version
+
+    @cached_property
+    def rows(self) -> PlainRowPages:
+        return PlainRowPages(self._dialect, self._version)
+
+    @cached_property
+    def keys(self) -> PlainKeyPages:
+        return PlainKeyPages(self._dialect)
+
+    @cached_property
+    def previous(self) -> PlainPreviousRows:
+        return PlainPreviousRows(self._dialect)
+
+    @cached_property
+    def compaction(self) -> PlainCompaction:
+        return PlainCompaction(self._dialect)
+
+    @cached_property
+    def times(self) -> PlainRevisionTimes:
+        return PlainRevisionTimes()
+
+    @cached_property
+    def newest_indexed(self) -> Select[int]:
+        """Finds the last revision in ``key_revisions``. Asking for the maximum would read the whole table."""
+        # Not EXISTS, which the database may turn into a join that reads all entries.
+        return _newest_row().where(_entry_of_row(self._dialect).scalar_subquery().is_not(None))
+
+
+class SeekingQueries:
+    """The same queries as :class:`PlainQueries`, with fewer round trips."""
+
+    def __init__(self, dialect: SeekingDialect, version: int) -> None:
+        self._dialect = dialect
+        self._version = version
+
+    @cached_property
+    def rows(self) -> RowPages:
+        return RowPages(self._dialect, self._version)
+
+    @cached_property
+    def keys(self) -> KeyPages:
+        return KeyPages(self._dialect)
+
+    @cached_property
+    def previous(self) -> PreviousRows:
+        return PreviousRows(self._dialect)
+
+    @cached_property
+    def compaction(self) -> Compaction:
+        return Compaction(self._dialect)
+
+    @cached_property
+    def times(self) -> RevisionTimes:
+        return RevisionTimes()
+
+    @cached_property
+    def newest_indexed(self) -> Select[int]:
+        return _newest_row().where(_entry_of_row(self._dialect).exists())
+
+
+def queries_of(dialect: Dialect, version: int = VERSION) -> PlainQueries | SeekingQueries:
+    """The fastest set of queries that a dialect supports.
+
+    This is not a method of the dialect, because the queries import the dialect's module.
+    """
+    if isinstance(dialect, SeekingDialect):
+        return SeekingQueries(dialect, version)
+    return PlainQueries(dialect, version)
+
+
+def _newest_row() -> Select[int]:
+    return select(revisions.c.revision).order_by(revisions.c.revision.desc()).limit(1)
+
+
+def _entry_of_row(dialect: Dialect) -> Select[int]:
+    entry, row = key_revisions.c, revisions.c
+    return select(entry.revision).where(dialect.equal(entry.key, row.key), entry.revision == row.revision)
