@@ -13,7 +13,7 @@ from twistedkv.storage.backend import Batch, Bucket, last_of, pack
 from twistedkv.storage.contract import EVERYTHING, FROM_KEY, put, tombstone
 from twistedkv.storage.memory import MemoryBackend
 from twistedkv.storage.paging import compact_step
-from twistedkv.storage.sql import backend as sql
+from twistedkv.storage.sql import writer
 from twistedkv.storage.sql.queries import compaction, pages, rows
 from twistedkv.storage.sql.schema import HEAD_BYTES
 
@@ -147,7 +147,7 @@ class CostCases(WithBackend):
 
     def test_statements_are_limited_by_bytes(self) -> None:
         """Large rows and records are written a few at a time."""
-        self.patch(sql, "STATEMENT_BYTES", 10_000)
+        self.patch(writer, "STATEMENT_BYTES", 10_000)
         records = {b"%d" % number: bytes(6_000) for number in range(9)}
         batch = Batch([put(main, b"k", bytes(11_000)) for main in range(1, 10)])
         batch.records.update(((Bucket.DIRECTORY, key), value) for key, value in records.items())

@@ -9,12 +9,10 @@ the tables has to be checked first: see :meth:`SQLBackend._connect`.
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
-from functools import cache
-from itertools import chain, starmap
-from operator import attrgetter, itemgetter
+from itertools import starmap
+from operator import attrgetter
 from typing import Any
 
 from sqlalchemy import (
@@ -23,11 +21,9 @@ from sqlalchemy import (
     Engine,
     LargeBinary,
     Select,
-    Table,
     bindparam,
     delete,
     func,
-    insert,
     inspect,
     make_url,
     select,
@@ -49,16 +45,15 @@ from twistedkv.storage.backend import (
     last_of,
     main_of,
 )
-from twistedkv.storage.checksums import record_checksum, verify_row, with_checksums
-from twistedkv.storage.columns import FIELDS
+from twistedkv.storage.checksums import verify_row
 from twistedkv.storage.mvcc.fetching import compacted_in
 from twistedkv.storage.paging import PAGE_BYTES, KeyColumns, Page, Visit
 from twistedkv.storage.previous import PreviousRow
-from twistedkv.storage.sql.checks.records import SUMS, read_records, read_sums, sum_of, sums_record
+from twistedkv.storage.sql.checks.records import read_records
 from twistedkv.storage.sql.checks.rows import Gaps, add_checksums, check_entries, check_exist, check_previous, unchecked
 from twistedkv.storage.sql.commits import MARK, Commits, DatabaseChangedError
 from twistedkv.storage.sql.dialect import NO_LIMIT, Dialect, disconnect
-from twistedkv.storage.sql.longkeys import restore, shorten
+from twistedkv.storage.sql.longkeys import restore
 from twistedkv.storage.sql.queries.sets import queries_of
 from twistedkv.storage.sql.reader import SQLReader
 from twistedkv.storage.sql.schema import (
@@ -69,17 +64,12 @@ from twistedkv.storage.sql.schema import (
     index_rows,
     key_revisions,
     raft_log,
-    revision_times,
     revisions,
 )
 from twistedkv.storage.sql.views.queries import update_views
+from twistedkv.storage.sql.writer import BatchWriter
 from twistedkv.storage.wal.base import WALLocation
 
-# Rows or records per statement, largest first. The driver releases the interpreter lock for each statement, which costs
-# more than a row while the reactor is busy. 120 rows are 960 parameters; SQLite before 3.32 allowed 999.
-ROWS_PER_STATEMENT = (120, 32, 8, 1)
-STATEMENT_BYTES = 4 << 20  # of keys and values, unless there is one row; the driver copies them in one go
-SORTED_RECORDS = 10_000  # at a time, which holds the interpreter lock for about 3 ms
 INDEX_EVERY_ROWS = 50_000  # maximum lag of key_revisions; catching up takes about 150 ms
 SCRUB_ROWS = 1_000  # per step of the scan; takes about 10 ms
 QUICK_CHECK_ROWS = 20_000  # takes about 40 ms
@@ -101,12 +91,12 @@ class SQLBackend:
         self._dialect = dialect
         self._gaps = Gaps(lambda: self.records(Bucket.META))
         self._queries = queries_of(dialect)
+        self._writer = BatchWriter(dialect)
         self._index_rows = index_rows(dialect)
         self._engine: Engine | None = None
         self._connection: Connection | None = None
         self._is_new = True  # no compaction step has run on this connection yet; see compact()
         self._commits: Commits | None = None  # if a server has the database
-        self._text = cache(self._compile)
         self._newest = 0  # the last revision written
         self._indexed = 0  # key_revisions is complete up to this revision
         self._unindexed_rows = 0  # number of rows after it
@@ -168,7 +158,7 @@ class SQLBackend:
                 return
             due = self._unindexed_rows + len(rows) >= INDEX_EVERY_ROWS
             with self._transaction(connection, batch):
-                self._write_batch(connection, batch)
+                self._writer.write(connection, batch)
                 if due:
                     connection.execute(self._index_rows, {"after": self._indexed, "last": _LAST})
         self._newest = rows[-1].revision if rows else self._newest
@@ -188,7 +178,7 @@ class SQLBackend:
                 if self._commits is not None:
                     self._commits.emptied(connection)
                 for batch in batches:
-                    self._write_batch(connection, batch)
+                    self._writer.write(connection, batch)
                     newest = batch.rows[-1].revision if batch.rows else newest
                 connection.execute(self._index_rows, {"after": 0, "last": _LAST})
             if self._commits is not None:
@@ -210,7 +200,7 @@ class SQLBackend:
     def scan_page(self, first: int, last: int, limit: int, limit_bytes: int) -> Page:
         with self._connected() as connection:
             page = self._queries.rows.scan(connection, first, last, limit, limit_bytes)
-        self._gaps.check(first, [row[0] for row in page.rows], 0 if page.more else min(last, self._newest))
+        self._gaps.check(first, [row.revision for row in page.rows], 0 if page.more else min(last, self._newest))
         return page
 
     def visit_rows(self, first: int, last: int, visit: Visit) -> bool:
@@ -250,16 +240,18 @@ class SQLBackend:
             self._catch_up(connection, last)
             if range_end is None:
                 return self._queries.rows.key_at(connection, key, last)
+            live = self._queries.keys.columns(connection, key, range_end, last, 0)
             found: list[RevisionRow] = []
-            for some in in_slices(
-                self._queries.keys.columns(connection, key, range_end, last, 0).revisions, SLICE.items
-            ):
+            for some in in_slices(live.revisions, SLICE.items):
                 found += sorted(self._queries.rows.rows(connection, some, NO_LIMIT).rows, key=attrgetter("key"))
             return found
 
     def keys_at(self, key: bytes, range_end: bytes | None, last: int, limit: int) -> list[RevisionRow]:
         entries = zip(*self.columns_at(key, range_end, last, limit), strict=True)
-        return [RevisionRow(*entry[:-1], b"", False) for entry in entries]  # type: ignore[call-arg]
+        return [
+            RevisionRow(revision, name, created, version, lease, b"", False)
+            for revision, name, created, version, lease, _ in entries
+        ]
 
     def columns_at(self, key: bytes, range_end: bytes | None, last: int, limit: int) -> KeyColumns:
         with self._connected() as connection:
@@ -331,16 +323,15 @@ class SQLBackend:
 
     @property
     def newest(self) -> int:
-        """The packed revision of the last row."""
+        """See :class:`~twistedkv.storage.encryption.database.Rewritable`, also for the next two methods."""
         return self._newest
 
     def overwrite(self, batch: Batch) -> None:
-        """Write records, and rows that exist already, in one transaction. If a server loses it, it is not repeated."""
         entry, dialect = key_revisions.c, self._dialect
         is_chosen = revisions.c.revision.in_([row.revision for row in batch.rows])
         with self._connected() as connection, self._transaction(connection):
             connection.execute(delete(revisions).where(is_chosen))
-            self._write_batch(connection, batch)
+            self._writer.write(connection, batch)
             indexed = [{"name": row.key, "at": row.revision} for row in batch.rows if row.revision <= self._indexed]
             if indexed:
                 same = dialect.equal(entry.key, bindparam("name", type_=LargeBinary))
@@ -348,12 +339,12 @@ class SQLBackend:
                 connection.execute(index_rows(dialect, is_chosen), {"after": 0, "last": self._indexed})
 
     def erase(self, convert: Callable[[bytes], bytes]) -> bool:
-        """Convert the stored key of the CA, if there is one, and take a step of :meth:`Dialect.erase`."""
         with self._connected() as connection:
             with self._transaction(connection):
                 tables = [each.name for each in (raft_log, authority) if inspect(connection).has_table(each.name)]
                 stored = connection.scalar(select(authority.c.key)) if authority.name in tables else None
-                if stored is not None and (converted := convert(stored)) != stored:
+                converted = None if stored is None else convert(stored)
+                if converted != stored:
                     connection.execute(update(authority).where(authority.c.key == stored).values(key=converted))
             return self._dialect.erase(connection, tables)
 
@@ -398,20 +389,8 @@ class SQLBackend:
             if found:
                 with self._transaction(connection):
                     records = {(bucket, key): value for key, value in starmap(restore, found)}
-                    self._write_batch(connection, Batch(records={**records}))
+                    self._writer.write(connection, Batch(records={**records}))
         return bool(found)
-
-    def _compile(self, table: Table, deletes: bool, count: int) -> str:
-        """The SQL text to write ``count`` rows or records, or to delete ``count`` records by their keys."""
-        if deletes:
-            wanted = [bindparam(f"key_{number}", type_=LargeBinary) for number in range(count)]
-            return str(delete(table).where(table.c.key.in_(wanted)).compile(self._engine))
-        one_row = str(insert(table).values([dict.fromkeys(table.c.keys())]).compile(self._engine))
-        start, values, row = one_row.partition(" VALUES ")
-        text = start + values + ", ".join([row] * count)  # Core would take 15 ms for 128 rows
-        if table in (revisions, revision_times):
-            return text
-        return f"{text} {self._dialect.or_replace(table.c.keys()[1:])}"
 
     def _find_ends(self, connection: Connection) -> None:
         self._newest = connection.execute(select(func.max(revisions.c.revision))).scalar() or 0
@@ -419,59 +398,6 @@ class SQLBackend:
         self._indexed = connection.execute(self._queries.newest_indexed).scalar() or 0
         behind = select(func.count()).where(revisions.c.revision > self._indexed)
         self._unindexed_rows = connection.execute(behind).scalar_one()
-
-    def _write_batch(self, connection: Connection, batch: Batch) -> None:
-        if not self._dialect.bulk_insert(connection, batch.rows):
-            self._execute(connection, revisions, False, batch.rows)
-        records: dict[tuple[Bucket, bool], list[tuple[bytes, ...]]] = {}  # by bucket, and whether they are deleted
-        for (bucket, key), value in batch.records.items():
-            if len(key) > self._dialect.max_key_bytes:
-                # Earlier releases stored a long key as it is if it could be compressed.
-                records.setdefault((bucket, True), []).append((key,))
-                key, value = shorten(key, value)
-            parameters = (key,) if value is None else (key, value)
-            records.setdefault((bucket, value is None), []).append(parameters)
-        sums = read_sums(self._dialect, connection) if records else Counter()
-        for (bucket, deletes), changed in records.items():
-            table = buckets[bucket]
-            sums[bucket.value] -= sum_of(connection, bucket, [record[0] for record in changed])
-            if not deletes and not self._dialect.or_replace(["value"]):
-                self._execute(connection, buckets[bucket], True, [record[:1] for record in changed])
-            fields = None if deletes else FIELDS.get(bucket)
-            for some in in_slices(changed, SORTED_RECORDS):  # sorting halves the cost in SQLite
-                rows: Sequence[Any] = some
-                if not deletes:
-                    rows = [
-                        (key, value, *(fields.of(value) if fields else ()), record_checksum(table.name, key, value))
-                        for key, value in some
-                    ]
-                    sums[bucket.value] += sum(map(itemgetter(-1), rows))
-                self._execute(connection, table, deletes, sorted(rows, key=itemgetter(0)))
-        if records:
-            if not self._dialect.or_replace(["value"]):
-                self._execute(connection, buckets[Bucket.META], True, [(SUMS,)])
-            self._execute(connection, buckets[Bucket.META], False, [sums_record(sums)])
-        self._execute(connection, revision_times, False, batch.times)
-
-    def _execute(self, connection: Connection, table: Table, deletes: bool, rows: Sequence[Any]) -> None:
-        """Write or delete all ``rows``, in groups as large as possible."""
-        blobs = () if table is revision_times else (1, 5) if table is revisions else (0,) if deletes else (0, 1)
-        start = 0
-        while start < len(rows):
-            for count in ROWS_PER_STATEMENT:
-                chunk = rows[start : start + count]
-                if (
-                    len(chunk) == count
-                    and sum(sum(map(len, map(itemgetter(at), chunk))) for at in blobs) <= STATEMENT_BYTES
-                ):
-                    break
-            parameters = (
-                self._dialect.flatten(with_checksums(chunk))
-                if table is revisions
-                else tuple(chain.from_iterable(chunk))
-            )
-            connection.exec_driver_sql(self._text(table, deletes, count), parameters)
-            start += count
 
     def _catch_up(self, connection: Connection, last: int) -> None:
         """Complete ``key_revisions`` at least up to ``last``, before a query by key on the same connection."""
@@ -502,7 +428,7 @@ class SQLBackend:
             with self._dialect.transaction(connection):  # creating a table may have ended the first one
                 if self._commits is not None:
                     for batch in self._commits.resume(connection):
-                        self._write_batch(connection, batch)
+                        self._writer.write(connection, batch)
                     if is_first:  # before the first read, so that a loss of data or a former owner's write is detected
                         self._commits.begin(connection, None)
                 known = self._newest

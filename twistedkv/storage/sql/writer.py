@@ -1,0 +1,150 @@
+"""Turns a batch into statements: its rows, its records with their checksums, and its times.
+
+The statements bypass SQLAlchemy's handling of parameters, and write many rows at once.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import chain
+from operator import itemgetter
+from typing import Any, Final, NamedTuple
+
+from sqlalchemy import Connection, LargeBinary, Table, bindparam, delete, insert
+
+from twistedkv.slices import in_slices
+from twistedkv.storage.backend import Batch, Bucket, RevisionRow
+from twistedkv.storage.checksums import record_checksum, with_checksums
+from twistedkv.storage.columns import FIELDS
+from twistedkv.storage.sql.checks.records import read_sums, sum_of, sums_record
+from twistedkv.storage.sql.dialect import Dialect
+from twistedkv.storage.sql.longkeys import shorten
+from twistedkv.storage.sql.schema import buckets, revision_times, revisions
+
+# Rows or records per statement, largest first. The driver releases the interpreter lock for each statement, which costs
+# more than a row while the reactor is busy. 120 rows are 960 parameters; SQLite before 3.32 allowed 999.
+ROWS_PER_STATEMENT = (120, 32, 8, 1)
+STATEMENT_BYTES = 4 << 20  # of keys and values, unless there is one row; the driver copies them in one go
+SORTED_RECORDS = 10_000  # at a time, which holds the interpreter lock for about 3 ms
+
+# The positions of the columns that count towards STATEMENT_BYTES.
+_ROW_BLOBS: Final = (RevisionRow._fields.index("key"), RevisionRow._fields.index("value"))
+_RECORD_BLOBS: Final = (0, 1)  # key and value
+_KEY_BLOBS: Final = (0,)
+
+_key_of: Final = itemgetter(0)  # of the columns of a record
+_checksum_of: Final = itemgetter(-1)
+
+
+class _Statement(NamedTuple):
+    table: Table
+    deletes: bool  # records by their keys; otherwise it inserts
+    rows: int
+
+
+class BatchWriter:
+    """Writes batches within the caller's transaction."""
+
+    def __init__(self, dialect: Dialect) -> None:
+        self._dialect = dialect
+        self._texts: dict[_Statement, str] = {}
+
+    def write(self, connection: Connection, batch: Batch) -> None:
+        """Write the rows, records and times of ``batch``, but no entries of ``key_revisions``."""
+        if not self._dialect.bulk_insert(connection, batch.rows):
+            self._insert_rows(connection, batch.rows)
+        if batch.records:
+            self._write_records(connection, batch.records)
+        self._insert(connection, revision_times, batch.times, blobs=())
+
+    def _insert_rows(self, connection: Connection, rows: Sequence[RevisionRow]) -> None:
+        for group in _groups(rows, _ROW_BLOBS):
+            statement = _Statement(revisions, deletes=False, rows=len(group))
+            self._run(connection, statement, self._dialect.flatten(with_checksums(group)))
+
+    def _write_records(self, connection: Connection, records: Mapping[tuple[Bucket, bytes], bytes | None]) -> None:
+        """Write or delete records, and update the sum of the checksums of each bucket."""
+        deleted: defaultdict[Bucket, list[bytes]] = defaultdict(list)
+        written: defaultdict[Bucket, list[tuple[bytes, bytes]]] = defaultdict(list)
+        for (bucket, key), value in records.items():
+            if len(key) > self._dialect.max_key_bytes:
+                deleted[bucket].append(key)  # earlier releases stored a long key as it is if it could be compressed
+                key, value = shorten(key, value)
+            if value is None:
+                deleted[bucket].append(key)
+            else:
+                written[bucket].append((key, value))
+
+        sums = read_sums(self._dialect, connection)
+        for bucket, keys in deleted.items():
+            sums[bucket.value] -= sum_of(connection, bucket, keys)
+            self._delete(connection, buckets[bucket], keys)
+        for bucket, pairs in written.items():
+            sums[bucket.value] -= sum_of(connection, bucket, [key for key, _ in pairs])
+            for some in in_slices(pairs, SORTED_RECORDS):
+                rows = _record_rows(bucket, some)
+                sums[bucket.value] += sum(map(_checksum_of, rows))
+                self._upsert(connection, buckets[bucket], rows)
+        self._upsert(connection, buckets[Bucket.META], [sums_record(sums)])
+
+    def _upsert(self, connection: Connection, table: Table, rows: Sequence[tuple[Any, ...]]) -> None:
+        """Insert records, or replace those with the same keys."""
+        if not self._dialect.or_replace(["value"]):
+            self._delete(connection, table, list(map(_key_of, rows)))
+        self._insert(connection, table, sorted(rows, key=_key_of), _RECORD_BLOBS)  # sorting halves the cost in SQLite
+
+    def _insert(self, connection: Connection, table: Table, rows: Sequence[Any], blobs: Sequence[int]) -> None:
+        for group in _groups(rows, blobs):
+            statement = _Statement(table, deletes=False, rows=len(group))
+            self._run(connection, statement, tuple(chain.from_iterable(group)))
+
+    def _delete(self, connection: Connection, table: Table, keys: Sequence[bytes]) -> None:
+        for some in in_slices(keys, SORTED_RECORDS):
+            rows = [(key,) for key in sorted(some)]
+            for group in _groups(rows, _KEY_BLOBS):
+                statement = _Statement(table, deletes=True, rows=len(group))
+                self._run(connection, statement, tuple(chain.from_iterable(group)))
+
+    def _run(self, connection: Connection, statement: _Statement, parameters: tuple[object, ...]) -> None:
+        if statement not in self._texts:
+            self._texts[statement] = self._compile(connection, statement)
+        connection.exec_driver_sql(self._texts[statement], parameters)
+
+    def _compile(self, connection: Connection, statement: _Statement) -> str:
+        table = statement.table
+        if statement.deletes:
+            keys = [bindparam(f"key_{number}", type_=LargeBinary) for number in range(statement.rows)]
+            return str(delete(table).where(table.c.key.in_(keys)).compile(connection))
+        # The text for one row is repeated, because SQLAlchemy would take 15 ms to compile the largest statement.
+        one_row = str(insert(table).values([dict.fromkeys(table.c.keys())]).compile(connection))
+        start, _, placeholders = one_row.partition(" VALUES ")
+        text = f"{start} VALUES {', '.join([placeholders] * statement.rows)}"
+        if table in (revisions, revision_times):  # their rows are never replaced
+            return text
+        replaced = [column.name for column in table.c if column.name != "key"]
+        return f"{text} {self._dialect.or_replace(replaced)}"
+
+
+def _record_rows(bucket: Bucket, pairs: Sequence[tuple[bytes, bytes]]) -> list[tuple[Any, ...]]:
+    """All columns of these records: key, value, the fields for the views, and the checksum."""
+    name, fields = buckets[bucket].name, FIELDS.get(bucket)
+    if fields is None:
+        return [(key, value, record_checksum(name, key, value)) for key, value in pairs]
+    return [(key, value, *fields.of(value), record_checksum(name, key, value)) for key, value in pairs]
+
+
+def _groups(rows: Sequence[Any], blobs: Sequence[int]) -> Iterator[Sequence[Any]]:
+    """Divide rows into groups for one statement each, as large as ROWS_PER_STATEMENT and STATEMENT_BYTES allow."""
+    start = 0
+    while start < len(rows):
+        for count in ROWS_PER_STATEMENT:
+            group = rows[start : start + count]
+            if len(group) == count and _bytes_in(group, blobs) <= STATEMENT_BYTES:
+                break
+        yield group  # if none fits, this is a single row
+        start += len(group)
+
+
+def _bytes_in(rows: Sequence[Any], columns: Sequence[int]) -> int:
+    return sum(sum(map(len, map(itemgetter(column), rows))) for column in columns)
