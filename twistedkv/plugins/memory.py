@@ -22,5 +22,9 @@ class MemoryPlugin:
             raise ValueError("nothing may follow the colon")
         return MemoryBackend()
 
+    def keeps_data(self) -> bool:
+        """See :class:`~twistedkv.storage.urls.URLRules`."""
+        return False
+
 
 memory = MemoryPlugin()

@@ -2,16 +2,22 @@
 
 from __future__ import annotations
 
+from urllib.parse import unquote
+
 from zope.interface import implementer
 
 from twistedkv.storage.backend import Backend
 from twistedkv.storage.interfaces import IStoragePlugin
-from twistedkv.storage.postgresql.url import SCHEMES, parse
+from twistedkv.storage.postgresql.url import LOCATION, SCHEMES, parse
+from twistedkv.storage.urls import ShownURL, with_query, without_secrets
 
 
 @implementer(IStoragePlugin)
 class PostgreSQLPlugin:
-    """Creates an :class:`~twistedkv.storage.sql.backend.SQLBackend` that uses PostgreSQL through psycopg."""
+    """Creates an :class:`~twistedkv.storage.sql.backend.SQLBackend` that uses PostgreSQL through psycopg.
+
+    For the methods after :meth:`make`, see :class:`~twistedkv.storage.urls.URLRules`.
+    """
 
     schemes = SCHEMES
     example = "postgresql://user@host/database"
@@ -25,6 +31,36 @@ class PostgreSQLPlugin:
 
         database = PostgreSQLWithLog(url_with(parse(url).parameters))
         return SQLBackend(database, WALDatabase(database))
+
+    def location_of(self, url: str) -> str:
+        """With the user only if the URL names no database, because then the user's name selects it."""
+        parts = parse(url)
+        names: tuple[str, ...] = LOCATION
+        user = ""
+        if "dbname" not in parts.parameters:
+            names = (*LOCATION, "user")
+            user = parts.user
+        query = [each for each in parts.query if unquote(each).partition("=")[0] in names]
+        return with_query(_base(url, user, parts.place), query)
+
+    def normalized_location(self, location: str) -> str:
+        """With the scheme ``postgresql``."""
+        _, _, rest = location.partition(":")
+        return f"postgresql:{rest}"
+
+    def url_to_show(self, url: str) -> ShownURL:
+        parts = parse(url)
+        shown = with_query(_base(url, parts.user, parts.place), without_secrets(parts.query))
+        return ShownURL(shown, is_complete=shown == url)
+
+    def foreign_schemes(self) -> tuple[str, ...]:
+        return ("pg", "pgsql", "postgres", "postgresql", "psql")
+
+
+def _base(url: str, user: str, place: str) -> str:
+    """A URL without parameters that has the scheme of ``url``."""
+    scheme, _, _ = url.partition(":")
+    return f"{scheme}://{user}@{place}" if user else f"{scheme}://{place}"
 
 
 postgresql = PostgreSQLPlugin()

@@ -15,8 +15,8 @@ from tests import ROOT
 ORDER = {
     "twistedkv": "errors privatefiles reactor slices turns waiting gocompat pb config raft storage plugins state "
     "protocols client keyspace admin server api console app cli embed testing",
-    "twistedkv.storage": "optional backend checksums keyring columns interfaces paging previous mvcc wal sql mysql "
-    "postgresql",
+    "twistedkv.storage": "optional backend checksums keyring columns interfaces urls paging previous mvcc wal sql "
+    "mysql postgresql",
     "twistedkv.client": "methods awaitable transport finding kv concurrency",
     "twistedkv.server": "ids waiters metrics auth integrity versions watch persistence bootstrap "
     "etcdfiles snapshot backup core parts peersite member builder membership lease tasks",

@@ -19,7 +19,7 @@ from urllib.parse import quote, urlencode
 from sqlalchemy import Connection, Row, column, func, inspect, select, table
 from sqlalchemy.exc import SQLAlchemyError
 
-from twistedkv.app.data.urls import open_backend, without_password
+from twistedkv.app.data.urls import open_backend, storage_place, without_password
 from twistedkv.server.etcdfiles.database import BATCH_BYTES, BATCH_ROWS, ClusterPart, cluster_records, meta_records
 from twistedkv.server.snapshot.restore import ROW_BYTES
 from twistedkv.state.lease import GrantedLease, encode_record, record_key
@@ -69,6 +69,16 @@ def storage_url(endpoint: str) -> str:
         parameters["options"] = f"{parameters.get('options', '')} -csearch_path={schema}".lstrip()
     known = {name: value for name, value in parameters.items() if name not in _PGX_PARAMETERS}
     return f"postgresql://?{urlencode(known, quote_via=quote)}"
+
+
+def check_other_file(url: str, storage: str) -> None:
+    """Refuse to import into kine's own file. On a server, our tables may be in the same database as kine's table.
+
+    Raises:
+        BackendError: ``url``, from :func:`storage_url`, is a file, and ``storage`` is the same one.
+    """
+    if url.startswith("sqlite:") and storage_place(url) == storage_place(storage):
+        raise BackendError(f"{url} is the file of kine; choose another --storage")
 
 
 @contextmanager

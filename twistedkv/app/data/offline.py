@@ -17,8 +17,15 @@ from pathlib import Path
 from typing import Final, cast
 
 from twistedkv.app.data.directory import DATABASE_NAME, LOCK_NAME, DataDirectory, DataDirectoryError, is_ours
-from twistedkv.app.data.kine import open_kine, storage_url
-from twistedkv.app.data.urls import former_storage, open_backend, record_storage, storage_place, without_password
+from twistedkv.app.data.kine import check_other_file, open_kine, storage_url
+from twistedkv.app.data.urls import (
+    former_storage,
+    keeps_data,
+    open_backend,
+    record_storage,
+    storage_place,
+    without_password,
+)
 from twistedkv.app.data.wal import choose_location, find_wal, location_in
 from twistedkv.config.options import Config
 from twistedkv.privatefiles import make_directory, replace_file, sync_directory
@@ -136,8 +143,7 @@ def import_kine(config: Config, endpoint: str, wal_dir: Path | None, progress: O
         DataDirectoryError, BackendError, OSError, WALError: there is data already, or it cannot be written.
     """
     url = storage_url(endpoint)
-    if url.startswith("sqlite:") and storage_place(url) == storage_place(config.storage):
-        raise BackendError(f"{url} is the file of kine; choose another --storage")
+    check_other_file(url, config.storage)
     founding, wal_path = _plan_cluster(config, wal_dir)
     with open_kine(url) as table:
         founding, cluster = begin_anew(founding, table, 0)
@@ -195,8 +201,8 @@ def copy_storage(
     origin, place = without_password(source), without_password(target)
     if storage_place(source) == storage_place(target):
         raise BackendError(f"{place} is both the source and the target; choose an empty database as the target")
-    if storage_place(target) == "memory:":
-        raise BackendError("memory: loses the data at the end of this command; choose another target")
+    if not keeps_data(target):
+        raise BackendError(f"{place} loses the data at the end of this command; choose another target")
     old, new = map(open_backend, (source, target), password_commands)
     if isinstance(old, SQLBackend):
         with old.reading():  # fails if there is no database; open() would create a file

@@ -10,7 +10,6 @@ from importlib.metadata import EntryPoint, entry_points
 from inspect import signature
 from pathlib import Path
 from typing import Final
-from urllib.parse import unquote
 
 from twisted.logger import Logger
 from twisted.plugin import getPlugins
@@ -21,29 +20,14 @@ from twistedkv.privatefiles import replace_file
 from twistedkv.storage.backend import Backend, BackendError
 from twistedkv.storage.capabilities import Capabilities
 from twistedkv.storage.interfaces import IStoragePlugin
-from twistedkv.storage.mysql import url as mysqlurl
-from twistedkv.storage.postgresql import url as postgresqlurl
+from twistedkv.storage.optional import method_of
+from twistedkv.storage.urls import ShownURL, URLRules, without_login
 
 RECORD_NAME: Final = f"{DATABASE_NAME}.url"  # earlier versions ignore files whose name begins like the database's
 
 _GROUP: Final = "twistedkv.storage"
-_BUILT_IN: Final = (
-    EntryPoint("memory", "twistedkv.plugins.memory:memory", _GROUP),
-    *(EntryPoint(scheme, "twistedkv.plugins.mysql:mysql", _GROUP) for scheme in mysqlurl.SCHEMES),
-    *(EntryPoint(scheme, "twistedkv.plugins.postgresql:postgresql", _GROUP) for scheme in postgresqlurl.SCHEMES),
-    EntryPoint("sqlite", "twistedkv.plugins.sqlite:sqlite", _GROUP),
-)
-# Our scheme for each scheme that other programs use, without the part from a plus sign on.
-_FOREIGN_SCHEMES: Final = {
-    **dict.fromkeys(("pg", "pgsql", "postgres", "postgresql", "psql"), "postgresql"),
-    **dict.fromkeys(("maria", "mariadb", "mysql"), "mysql"),
-    **dict.fromkeys(("file", "sqlite", "sqlite3"), "sqlite"),
-}
+_BUILT_IN: Final = tuple(EntryPoint(scheme, plugin, _GROUP) for scheme, plugin in plugins.BUILT_IN.items())
 _DATA_DIR: Final = "<data-dir>"  # in the record, so that the directory can be moved
-
-# User and password, which may contain "/" and "?", and by mistake also "@".
-_LOGIN: Final = re.compile(r"://([^:/@]*)(:[^@]*)?@([^/?@]*@)*")
-_SECRET_PARAMETER: Final = re.compile(r"([^=]*|options=.*)(password|passwd|pwd|secret|token|_key)", re.IGNORECASE)
 _SCHEME: Final = re.compile(r"[\w+.-]+")
 
 _log = Logger()
@@ -66,15 +50,14 @@ def open_backend(url: str, password_command: str = "") -> Backend:
         raise BackendError(f"a storage URL must start with a scheme, for example {_examples()}")
     plugin = _find_plugin(scheme.lower())
     if plugin is None:
-        if meant := _FOREIGN_SCHEMES.get(scheme.lower().partition("+")[0]):
-            raise BackendError(f"unknown storage {scheme}:…; write {meant}:… instead")
-        raise BackendError(f"unknown storage {scheme}:…; supported are {_examples()}")
+        raise _unknown_scheme(scheme)
     try:
         backend = plugin.make(url)
     except ValueError as error:
         raise BackendError(f"bad storage URL {scheme}:…: {error}, for example {plugin.example}") from error
     if password_command:
-        if (use := Capabilities.of(backend).use_password_command) is None:
+        use = Capabilities.of(backend).use_password_command
+        if use is None:
             raise BackendError(f"{without_password(url)} takes no password command; leave out that option")
         use(password_command)
     return backend
@@ -118,59 +101,56 @@ def _load(entry: EntryPoint) -> IStoragePlugin:
     return plugin
 
 
+def _unknown_scheme(scheme: str) -> BackendError:
+    """The error for a scheme without a plugin. It names our scheme if other programs use this one."""
+    without_driver, _, _ = scheme.lower().partition("+")
+    for plugin in map(_load, _BUILT_IN):
+        if without_driver in method_of(plugin, URLRules.foreign_schemes)():
+            return BackendError(f"unknown storage {scheme}:…; write {plugin.schemes[0]}:… instead")
+    return BackendError(f"unknown storage {scheme}:…; supported are {_examples()}")
+
+
 def _examples() -> str:
     """A URL for each plugin, or just its scheme if its package would have to be imported."""
     known = {plugin.example for plugin in (*map(_load, _BUILT_IN), *getPlugins(IStoragePlugin, plugins))}
     return ", ".join([*sorted(known), *(f"{entry.name}:…" for entry in entry_points(group=_GROUP))])
 
 
+def _plugin_of(url: str) -> IStoragePlugin | None:
+    """The plugin for any text. None if there is no working one: then the defaults of :class:`URLRules` apply."""
+    scheme, _, _ = url.partition(":")
+    try:
+        return _find_plugin(scheme.lower())
+    except BackendError:  # open_backend() reports it
+        return None
+
+
 def without_password(url: str) -> str:
     """Reduce a storage URL to what selects the database, for messages."""
-    scheme = url.partition(":")[0]
-    if scheme.lower() not in (*postgresqlurl.SCHEMES, *mysqlurl.SCHEMES):
-        return _without_login(url)
     try:
-        if scheme.lower() in mysqlurl.SCHEMES:
-            return mysqlurl.parse(url).shown(with_user=False)
-        parts = postgresqlurl.parse(url)
+        return method_of(_plugin_of(url), URLRules.location_of)(url)
     except ValueError:
-        return f"{scheme}:…"  # any part of it may be the password
-    # Without the name of a database, the user's name selects it.
-    names = postgresqlurl.LOCATION if "dbname" in parts.parameters else (*postgresqlurl.LOCATION, "user")
-    query = [each for each in parts.query if unquote(each).partition("=")[0] in names]
-    return _joined(scheme, parts.user if "user" in names else "", parts.place, query)
+        scheme, _, _ = url.partition(":")
+        return f"{scheme}:…"  # any other part of it may be the password
 
 
-def _without_login(url: str) -> str:
-    """Remove user, password and parameters from a URL of any kind."""
-    return _LOGIN.sub("://", url, count=1).partition("?")[0]
+def storage_place(url: str) -> str:
+    """Like :func:`without_password`, but for comparisons: one database always gives the same text."""
+    return _normalized(without_password(url))
 
 
-def _joined(scheme: str, user: str, place: str, query: list[str]) -> str:
-    return f"{scheme}://{user}{'@' if user else ''}{place}{'?' if query else ''}{'&'.join(query)}"
+def _normalized(location: str) -> str:
+    return method_of(_plugin_of(location), URLRules.normalized_location)(location)
 
 
-def shown_storage(url: str) -> tuple[str, bool]:
-    """A valid storage URL that selects the same database in any directory, but has no password.
+def shown_storage(url: str) -> ShownURL:
+    """A valid storage URL that selects the same database in any directory, but has no password."""
+    return method_of(_plugin_of(url), URLRules.url_to_show)(url)
 
-    Returns:
-        The URL, and whether it is complete: nothing had to be removed.
-    """
-    if storage_place(url).startswith("sqlite:"):
-        return storage_place(url), True
-    scheme = url.partition(":")[0]
-    if scheme.lower() in mysqlurl.SCHEMES:
-        location = mysqlurl.parse(url)
-        return location.shown(with_tls=True), not location.password
-    if scheme.lower() in postgresqlurl.SCHEMES:
-        parts = postgresqlurl.parse(url)
-        base, query = _joined(scheme, parts.user, parts.place, []), parts.query
-    else:
-        base, _, rest = _LOGIN.sub(r"://\1@", url, count=1).partition("?")
-        query = rest.split("&")
-    parameters = "&".join(each for each in query if not _SECRET_PARAMETER.match(unquote(each)))
-    shown = f"{base}{'?' if parameters else ''}{parameters}"
-    return shown, shown == url
+
+def keeps_data(url: str) -> bool:
+    """Whether the data in this storage outlasts the process."""
+    return method_of(_plugin_of(url), URLRules.keeps_data)()
 
 
 def recorded_storage(data_dir: Path) -> str | None:
@@ -197,8 +177,10 @@ def recorded_since_s(data_dir: Path) -> float | None:
 def former_storage(data_dir: Path, url: str) -> str | None:
     """Where the member in ``data_dir`` had its data, if that is known and not ``url``."""
     recorded = recorded_storage(data_dir)
-    places = (storage_place(url), _usual_scheme(_without_login(url)))  # earlier releases recorded no parameters
-    return None if recorded is None or _usual_scheme(recorded) in places else recorded
+    if recorded is None:
+        return None
+    without_parameters = _normalized(without_login(url))  # as earlier releases recorded it
+    return None if _normalized(recorded) in (storage_place(url), without_parameters) else recorded
 
 
 def record_storage(data_dir: Path, url: str) -> None:
@@ -207,22 +189,10 @@ def record_storage(data_dir: Path, url: str) -> None:
     It only serves to detect a forgotten ``--storage``, so errors are just logged.
     """
     place = storage_place(url)
-    if place in ("memory:", recorded_storage(data_dir)):
+    if not keeps_data(url) or place == recorded_storage(data_dir):
         return
-    movable = place.replace(f"sqlite:///{os.path.abspath(data_dir)}/", f"sqlite:///{_DATA_DIR}/", 1)
+    movable = place.replace(f":///{os.path.abspath(data_dir)}/", f":///{_DATA_DIR}/", 1)
     try:
         replace_file(data_dir / RECORD_NAME, f"{movable}\n".encode())
     except OSError as error:
         _log.warn("cannot write {path}: {error}", path=str(data_dir / RECORD_NAME), error=error.strerror)
-
-
-def storage_place(url: str) -> str:
-    """Like :func:`without_password`, but for comparisons: a file has its absolute path, and PostgreSQL one scheme."""
-    shown = without_password(url)
-    scheme, slashes, path = shown.partition(":///")
-    return f"sqlite:///{os.path.abspath(path)}" if slashes and scheme.lower() == "sqlite" else _usual_scheme(shown)
-
-
-def _usual_scheme(url: str) -> str:
-    scheme, _, rest = url.partition(":")
-    return f"postgresql:{rest}" if scheme.lower() in postgresqlurl.SCHEMES else url

@@ -13,10 +13,12 @@ from zope.interface.verify import verifyObject
 from twistedkv import plugins
 from twistedkv.app.data.urls import (
     former_storage,
+    keeps_data,
     open_backend,
     record_storage,
     recorded_storage,
     shown_storage,
+    storage_place,
     without_password,
 )
 from twistedkv.plugins.memory import memory
@@ -53,6 +55,21 @@ class OtherPlugin:
 
 plugin = OtherPlugin()
 """
+
+# Its URLs are like other:place;secret, and the case of the place does not matter.
+PLUGIN_WITH_RULES = PLUGIN.replace(
+    "    def make(",
+    """
+    def location_of(self, url):
+        if ";" not in url:
+            raise ValueError("it has no semicolon")
+        return url.partition(";")[0]
+
+    def normalized_location(self, location):
+        return location.lower()
+
+    def make(""",
+)
 
 
 class OpenBackendTests(SynchronousTestCase):
@@ -101,6 +118,7 @@ class OpenBackendTests(SynchronousTestCase):
         for url, shown in (
             ("postgresql://me:secret@db:5432/kv?password=secret", "postgresql://db:5432/kv"),
             ("memory:", "postgresql://db:5432/kv"),  # nothing to remember
+            ("Memory://", "postgresql://db:5432/kv"),
             (f"SQLite:///{directory}/../{directory.name}/kv.db", f"sqlite:///{directory.absolute()}/kv.db"),
         ):
             record_storage(directory, url)
@@ -234,6 +252,25 @@ class ThirdPartyTests(SynchronousTestCase):
         self.assertEqual(
             self.complaint("other://secret"), "bad storage URL other:…: it has no place, for example other://place"
         )
+
+    def test_own_rules_for_urls(self) -> None:
+        """A plugin's methods decide what is shown and recorded, and the others have their defaults."""
+        self.install("other = other_storage:plugin", other_storage=PLUGIN_WITH_RULES)
+        self.assertEqual(without_password("other:Place;secret"), "other:Place")
+        self.assertEqual(without_password("other:secret"), "other:…")
+        record_storage(self.site, "other:Place;secret")
+        self.assertEqual(recorded_storage(self.site), "other:place")
+        self.assertIsNone(former_storage(self.site, "other:PLACE;changed"))
+        self.assertEqual(former_storage(self.site, "other:elsewhere;secret"), "other:place")
+        self.assertTrue(keeps_data("other:Place;secret"))
+
+    def test_default_rules_for_urls(self) -> None:
+        """They apply to a plugin without such methods, to one that cannot be imported, and to an unknown scheme."""
+        self.install("other = other_storage:plugin\nbroken = no_such_module:plugin", other_storage=PLUGIN)
+        for scheme in ("other", "broken", "unknown"):
+            url = f"{scheme}://me:secret@db/kv?token=secret&mode=fast"
+            self.assertEqual(storage_place(url), f"{scheme}://db/kv")
+            self.assertEqual(shown_storage(url), (f"{scheme}://me@db/kv?mode=fast", False))
 
     def test_unknown_scheme_names_entry_points(self) -> None:
         """The error for an unknown scheme also lists the plugins of other packages, without importing them."""
