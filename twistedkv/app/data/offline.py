@@ -9,21 +9,19 @@ from __future__ import annotations
 
 import fcntl
 import hashlib
-import shutil
-from collections.abc import Callable, Iterator, Mapping
-from contextlib import ExitStack, closing, contextmanager, suppress
+from collections.abc import Iterator, Mapping
+from contextlib import closing, contextmanager
 from io import BufferedReader
 from pathlib import Path
 from typing import Final, cast
 
-from twistedkv.app.data.directory import DATABASE_NAME, LOCK_NAME, DataDirectory, DataDirectoryError, is_ours
+from twistedkv.app.data.directory import DATABASE_NAME, LOCK_NAME, DataDirectoryError, is_ours
 from twistedkv.app.data.kine import check_other_file, open_kine, storage_url
+from twistedkv.app.data.stopped import kept_if_complete, locked, read_wal
 from twistedkv.app.data.urls import (
     former_storage,
-    keeps_data,
     open_backend,
     record_storage,
-    storage_place,
     without_password,
 )
 from twistedkv.app.data.wal import choose_location, find_wal, location_in
@@ -37,18 +35,16 @@ from twistedkv.server.ids import META_MEMBER
 from twistedkv.server.snapshot.load import open_etcd_file
 from twistedkv.server.snapshot.restore import META_ORIGIN, Source, begin_anew, write_member
 from twistedkv.state.apply import META_APPLIED_INDEX
-from twistedkv.storage.backend import Backend, BackendError, Bucket, DatabaseInUseError, TimedBackend
-from twistedkv.storage.copying import OnRow, copy_database, hash_database, is_empty
-from twistedkv.storage.encryption.database import EncryptedBackend, encrypted, needed_keys, with_keyring
+from twistedkv.storage.backend import Backend, BackendError, Bucket
+from twistedkv.storage.encryption.database import EncryptedBackend, encrypted
 from twistedkv.storage.encryption.scratch import open_content
 from twistedkv.storage.encryption.sources import keyring_of
 from twistedkv.storage.encryption.streams import AUTHORITY_FILES
-from twistedkv.storage.keyring import Keyring
 from twistedkv.storage.sql.backend import SQLBackend
 from twistedkv.storage.wal.base import WALLocation
 from twistedkv.storage.wal.directory import WALDirectory
 from twistedkv.storage.wal.disk import Disk
-from twistedkv.storage.wal.files import WAL, Recovered
+from twistedkv.storage.wal.files import WAL
 
 # In a data directory without data: certificates, what a file system creates, and the lock.
 _ALLOWED: Final = {"pki", "fixtures", "lost+found", LOCK_NAME}
@@ -171,133 +167,6 @@ def defragment(config: Config) -> None:
         backend.sync()
 
 
-def copy_storage(
-    source: str,
-    target: str,
-    data_dir: Path | None,
-    progress: OnRow,
-    password_commands: tuple[str, str] = ("", ""),
-    keyring: Keyring | None = None,
-) -> tuple[str, bool]:
-    """Copy a stopped member's database to an empty one, and compare them. After an error the target is still empty.
-
-    A WAL in the source is copied, too. A target that is equal to the source already is accepted.
-
-    Args:
-        source, target: storage URLs.
-        data_dir: where to create the WAL; by default in the target. Only if the source has a WAL.
-        progress: called while the data is copied, and again while the copy is read.
-        password_commands: for the source and for the target.
-        keyring: for an encrypted WAL. The other data is copied as it is.
-
-    Returns:
-        The SHA-256 of the data, in hexadecimal digits, and whether the target also has the WAL.
-
-    Raises:
-        BackendError: a database cannot be used, or is in use; there is nothing to copy, or the target is not empty.
-        DataDirectoryError: ``data_dir`` has another WAL, or cannot be used.
-        OSError, WALError: the WAL cannot be read or written.
-    """
-    origin, place = without_password(source), without_password(target)
-    if storage_place(source) == storage_place(target):
-        raise BackendError(f"{place} is both the source and the target; choose an empty database as the target")
-    if not keeps_data(target):
-        raise BackendError(f"{place} loses the data at the end of this command; choose another target")
-    old, new = map(open_backend, (source, target), password_commands)
-    if isinstance(old, SQLBackend):
-        with old.reading():  # fails if there is no database; open() would create a file
-            pass
-    with ExitStack() as opened:
-        contents = wal = None
-        old_wal, new_wal = (with_keyring(location_in(each), keyring) for each in (old, new))
-        if old_wal is not None and old_wal.exists():
-            if data_dir is None and new_wal is None:
-                raise BackendError(f"{place} cannot store the Raft log that is in {origin}; add --data-dir=DIR for it")
-            wal = opened.enter_context(_new_wal(data_dir, keyring)) if data_dir is not None else new_wal
-            contents = opened.enter_context(_wal_contents(old_wal, origin))  # first, as at the start of a member
-        elif data_dir is not None:
-            raise BackendError(f"{origin} has no Raft log; leave out --data-dir, and keep the member's data directory")
-        opened.enter_context(_opened(old, origin))
-        if keyring is not None:
-            needed_keys(old.records(Bucket.META), keyring)
-        # A member that was killed within its first second has everything in the WAL.
-        if contents is None and META_APPLIED_INDEX not in old.records(Bucket.META):
-            raise BackendError(f"{origin}: no member has its data here")
-        opened.enter_context(_opened(new, place))
-        if new_wal is not None and new_wal is not wal and new_wal.exists():
-            raise _has_data(place)
-        has_wal = wal is not None and wal.exists()
-        if has_wal or not is_empty(new):
-            expected = hash_database(old, progress, with_times=isinstance(new, TimedBackend))
-            is_equal = hash_database(new, progress) == expected
-            if wal is not None and has_wal and not (is_equal and _read_wal(wal, place) == contents):
-                raise DataDirectoryError(f"{wal} already has the write-ahead log of a member")
-            if not is_equal:
-                raise _has_data(place)
-            new.sync()
-        else:
-            expected = copy_database(old, new, progress)
-            opened.enter_context(_emptied_after_error(new))
-            if hash_database(new, progress) != expected:
-                raise BackendError(f"{place} did not store the data of {origin} correctly, and was emptied again")
-        if data_dir is not None:
-            record_storage(data_dir, target)
-        if wal is not None and contents is not None and not has_wal:
-            wal.create(contents)
-    return expected.hex(), wal is not None and wal is new_wal
-
-
-def _has_data(place: str) -> BackendError:
-    return BackendError(f"{place} already has data; choose an empty database as the target")
-
-
-@contextmanager
-def _emptied_after_error(backend: Backend) -> Iterator[None]:
-    try:
-        yield
-    except BaseException:
-        backend.replace(())
-        backend.sync()
-        raise
-
-
-def _read_wal(location: WALLocation, name: str) -> Recovered:
-    with _wal_contents(location, name) as contents:
-        return contents
-
-
-@contextmanager
-def _wal_contents(location: WALLocation, name: str) -> Iterator[Recovered]:
-    """Read a WAL, and keep it locked."""
-    with _unless_running(name):
-        wal, contents = location.open()
-    with closing(wal):
-        yield contents
-
-
-@contextmanager
-def _new_wal(data_dir: Path, keyring: Keyring | None) -> Iterator[WALLocation]:
-    """Lock a data directory, in which the block creates a WAL."""
-    with _kept_if_complete(data_dir, is_ours), _locked(data_dir):
-        yield WALDirectory(data_dir / "wal", Disk(), keyring)
-
-
-@contextmanager
-def _opened(backend: Backend, name: str) -> Iterator[Backend]:
-    with closing(backend):
-        with _unless_running(name):
-            backend.open()
-        yield backend
-
-
-@contextmanager
-def _unless_running(name: str) -> Iterator[None]:
-    try:
-        yield
-    except DatabaseInUseError as error:
-        raise BackendError(f"{name}: a member is running on this database; stop it first") from error
-
-
 def _plan_cluster(config: Config, wal_dir: Path | None) -> tuple[Founding, Path]:
     """Check that a member of a new cluster can be created. Returns its identity, and the directory of its WAL."""
     check_named(config.initial_cluster, config.name)
@@ -334,44 +203,67 @@ def _create_member(
         digest: identifies the content of ``file``.
         link: whether a link in the data directory leads to a WAL that is elsewhere.
     """
-    usual = config.data_dir / "wal"
-    for each in (wal_path, usual):
-        if WAL.exists(each) and not (each.resolve() == wal_path.resolve() and _may_be_unused(config)):
-            raise DataDirectoryError(f"{each} already has the write-ahead log of a member")
+    _check_no_other_wal(config, wal_path)
     digest.update(b"%x %d" % (founding.cluster_id, bump_revision))
-    origin = b"%d %b" % (cluster.meta.index, digest.hexdigest().encode())
+    origin = b"%d %b" % (cluster.meta.index, digest.hexdigest().encode())  # see META_ORIGIN
     with (
-        _kept_if_complete(config.data_dir, is_ours),
-        _kept_if_complete(wal_path.parent, _names_of(wal_path).__contains__),
+        kept_if_complete(config.data_dir, is_ours),
+        kept_if_complete(wal_path.parent, lambda name: name in _names_of(wal_path)),
         _database(config) as backend,
     ):
-        meta, storage = backend.records(Bucket.META), without_password(config.storage)
-        if META_APPLIED_INDEX in meta and not (_is_unused(meta) and meta[META_MEMBER] == b"%x" % founding.member_id):
-            raise BackendError(f"{storage} already has the data of a member")
+        meta = backend.records(Bucket.META)
+        _check_no_other_member(config, meta, founding)
         directory = WALDirectory(wal_path, Disk(), getattr(backend, "keyring", None))
         location = choose_location(config, backend, directory)
         existing = find_wal(location, directory)
         if existing is not None:
-            if existing is not location or meta.get(META_ORIGIN) != origin or not _is_initial(location, founding):
+            is_earlier_attempt = existing is location and meta.get(META_ORIGIN) == origin
+            if not (is_earlier_attempt and _is_initial(location, founding)):
                 raise BackendError(f"{existing} already has the write-ahead log of a member")
             backend.sync()
         record_storage(config.data_dir, config.storage)
-        if link and location is directory and usual.resolve() != wal_path.resolve() and not usual.exists():
-            _link(usual, wal_path)
-        home = config.own_certificates_directory
-        if authority and not (home / "ca.crt").exists():
-            make_directory(home)
-            for name in AUTHORITY_FILES:
-                replace_file(home / name, authority[name].encode("latin-1"))
+        if link and location is directory:
+            _link_wal(config.data_dir / "wal", wal_path)
+        if authority:
+            _install_authority(config.own_certificates_directory, authority)
         if existing is None:
-            if isinstance(backend, EncryptedBackend) and not meta:  # or the first start would rewrite all files
+            if isinstance(backend, EncryptedBackend) and not meta:
                 backend.note_unused()
             write_member(file, cluster, founding, backend, location, bump_revision, origin, progress)
 
 
+def _check_no_other_wal(config: Config, wal_path: Path) -> None:
+    """Refuse a WAL on disk, unless an earlier attempt may have created it."""
+    for each in (wal_path, config.data_dir / "wal"):
+        if not WAL.exists(each):
+            continue
+        if each.resolve() != wal_path.resolve() or not _may_be_unused(config):
+            raise DataDirectoryError(f"{each} already has the write-ahead log of a member")
+
+
+def _check_no_other_member(config: Config, meta: Mapping[bytes, bytes], founding: Founding) -> None:
+    """Refuse a database with data, unless an earlier attempt has written it for the same member."""
+    if META_APPLIED_INDEX not in meta:
+        return
+    if not _is_unused(meta) or meta[META_MEMBER] != b"%x" % founding.member_id:
+        raise BackendError(f"{without_password(config.storage)} already has the data of a member")
+
+
+def _install_authority(directory: Path, authority: Mapping[str, str]) -> None:
+    """Write the files of a CA, unless there is a CA already."""
+    if (directory / "ca.crt").exists():
+        return
+    make_directory(directory)
+    for name in AUTHORITY_FILES:
+        replace_file(directory / name, authority[name].encode("latin-1"))
+
+
 def _is_unused(meta: Mapping[bytes, bytes]) -> bool:
     """Whether a database with these records is as a restore or an import has left it."""
-    return META_ORIGIN in meta and meta[META_ORIGIN].partition(b" ")[0] == meta.get(META_APPLIED_INDEX)
+    if META_ORIGIN not in meta:
+        return False
+    restored_index, _, _ = meta[META_ORIGIN].partition(b" ")
+    return restored_index == meta.get(META_APPLIED_INDEX)
 
 
 def _may_be_unused(config: Config) -> bool:
@@ -388,7 +280,7 @@ def _may_be_unused(config: Config) -> bool:
 
 def _is_initial(location: WALLocation, founding: Founding) -> bool:
     """Whether no member has written to this WAL. A member that ran briefly may have written only to the WAL."""
-    contents = _read_wal(location, str(location))
+    contents = read_wal(location, str(location))
     return (contents.hard_state, contents.entries) == (founding.hard_state, list(founding.entries))
 
 
@@ -401,38 +293,9 @@ def _names_of(wal_path: Path) -> tuple[str, str]:
 def _database(config: Config) -> Iterator[Backend]:
     """Open the database, with a lock on the data directory."""
     backend = encrypted(open_backend(config.storage, config.storage_password_command), keyring_of(config))
-    with _locked(config.data_dir), closing(backend):
+    with locked(config.data_dir), closing(backend):
         backend.open()
         yield backend
-
-
-@contextmanager
-def _locked(data_dir: Path) -> Iterator[None]:
-    """Create a data directory if necessary, and lock it."""
-    directory = DataDirectory(data_dir)
-    directory.claim()
-    try:
-        yield
-    finally:
-        directory.release()
-
-
-@contextmanager
-def _kept_if_complete(path: Path, ours: Callable[[str], bool]) -> Iterator[None]:
-    """Create a directory, or use an existing one. If the block fails, delete our files that it added."""
-    missing = [each for each in (path, *path.parents) if not each.exists()]
-    before = set() if missing else {each.name for each in path.iterdir()}
-    make_directory(path)
-    try:
-        yield
-    except BaseException:
-        for each in path.iterdir():
-            if each.name not in before and ours(each.name):
-                shutil.rmtree(each) if each.is_dir() and not each.is_symlink() else each.unlink()
-        for each in missing:
-            with suppress(OSError):  # another program has created a file there
-                each.rmdir()
-        raise
 
 
 def _check_empty(config: Config, wal_path: Path) -> None:
@@ -457,8 +320,11 @@ def _check_empty(config: Config, wal_path: Path) -> None:
         raise DataDirectoryError(f'data-dir "{path}" not empty or could not be read')
 
 
-def _link(link: Path, target: Path) -> None:
-    """Create a symbolic link, durably. It stays valid when the directory is moved together with the target."""
-    target, directory = target.resolve(), link.parent.resolve()
+def _link_wal(link: Path, target: Path) -> None:
+    """Create a symbolic link durably, if its path is free. It stays valid when both are moved together."""
+    target = target.resolve()
+    if link.exists() or link.resolve() == target:
+        return
+    directory = link.parent.resolve()
     link.symlink_to(target.relative_to(directory) if target.is_relative_to(directory) else target)
     sync_directory(directory)

@@ -114,21 +114,28 @@ def copy(
     Start the member with --storage=TO and its old data directory, which contains the write-ahead log. To
     move the log to a server, too, add --log-in-storage. If the log is in FROM, it is copied to TO as well.
     """
-    from twistedkv.app.data.offline import copy_storage
+    from twistedkv.app.data.storagecopy import Storage, copy_storage
     from twistedkv.app.data.urls import shown_storage
 
     with file_errors(), progress("Copying", "revisions") as report:
-        place = Path(data_dir) if data_dir else None
-        digest, has_wal = copy_storage(
-            source, target, place, report, (from_password_command, storage_password_command), keyring_from(keys)
+        copied = copy_storage(
+            Storage(source, from_password_command),
+            Storage(target, storage_password_command),
+            data_dir=Path(data_dir) if data_dir else None,
+            keyring=keyring_from(keys),
+            progress=report,
         )
-    shown, complete = shown_storage(target)
-    password = "" if complete else " (add the password)"
-    log = f"{shlex.quote(f'--data-dir={data_dir}')}" if data_dir else "its data directory"
-    if has_wal:
+    if copied.is_wal_in_target:
         log = "--log-in-storage"
-    click.echo(f"The data is now in both databases. SHA-256: {digest}", err=True)
-    click.echo(f"Start the member with {log} and {shlex.quote(f'--storage={shown}')}{password}", err=True)
+    elif data_dir:
+        log = shlex.quote(f"--data-dir={data_dir}")
+    else:
+        log = "its data directory"
+    shown = shown_storage(target)
+    option = shlex.quote(f"--storage={shown.url}")
+    password = "" if shown.is_complete else " (add the password)"
+    click.echo(f"The data is now in both databases. SHA-256: {copied.sha256}", err=True)
+    click.echo(f"Start the member with {log} and {option}{password}", err=True)
 
 
 @storage.command(example="storage check sqlite:////var/lib/twistedkv/twistedkv.db")

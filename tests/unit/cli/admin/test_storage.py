@@ -8,7 +8,7 @@ from tests.support.clirunner import CliRunner
 from tests.support.etcdfiles import buckets, saved
 from tests.support.storage.databases import sqlite_at
 from tests.support.storagecommands import StorageCase
-from twistedkv.app.data import offline
+from twistedkv.app.data import storagecopy
 from twistedkv.cli.main import main
 from twistedkv.storage.backend import Backend, Batch, Bucket
 
@@ -39,14 +39,14 @@ class CopyTests(StorageCase):
 
     def test_wrong_copy(self) -> None:
         """If the target has stored something else, it is emptied again."""
-        before = offline.copy_database
+        before = storagecopy.copy_database
 
         def copy_wrongly(source: Backend, target: Backend, progress: Any) -> bytes:
             return before(source, target, progress)[::-1]
 
-        self.patch(offline, "copy_database", copy_wrongly)
+        self.patch(storagecopy, "copy_database", copy_wrongly)
         self.assertIn("was emptied again", self.fail_with("copy", self.source, self.url("target.db")))
-        self.patch(offline, "copy_database", before)
+        self.patch(storagecopy, "copy_database", before)
         self.succeed("copy", self.source, self.url("target.db"))
 
     def test_an_interruption(self) -> None:
@@ -55,10 +55,10 @@ class CopyTests(StorageCase):
         def interrupt(*arguments: object) -> bytes:
             raise KeyboardInterrupt
 
-        before = offline.hash_database
-        self.patch(offline, "hash_database", interrupt)
+        before = storagecopy.hash_database
+        self.patch(storagecopy, "hash_database", interrupt)
         self.assertNotEqual(self.run_command("copy", self.source, self.url("target.db")).exit_code, 0)
-        self.patch(offline, "hash_database", before)
+        self.patch(storagecopy, "hash_database", before)
         self.succeed("copy", self.source, self.url("target.db"))
 
 

@@ -1,0 +1,74 @@
+"""What the commands for a stopped member share: its locks, and cleaning up after an error. Everything here blocks."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager, suppress
+from pathlib import Path
+
+from twistedkv.app.data.directory import DataDirectory
+from twistedkv.privatefiles import make_directory
+from twistedkv.storage.backend import BackendError, DatabaseInUseError
+from twistedkv.storage.wal.base import WALLocation
+from twistedkv.storage.wal.format import Recovered
+
+
+@contextmanager
+def locked(data_dir: Path) -> Iterator[None]:
+    """Create a data directory if necessary, and lock it."""
+    directory = DataDirectory(data_dir)
+    directory.claim()
+    try:
+        yield
+    finally:
+        directory.release()
+
+
+@contextmanager
+def kept_if_complete(path: Path, is_ours: Callable[[str], bool]) -> Iterator[None]:
+    """Create a directory, or use an existing one. If the block fails, delete our files that it added."""
+    missing = [each for each in (path, *path.parents) if not each.exists()]
+    names_before = set() if missing else {each.name for each in path.iterdir()}
+    make_directory(path)
+    try:
+        yield
+    except BaseException:
+        for each in path.iterdir():
+            if each.name not in names_before and is_ours(each.name):
+                _delete(each)
+        for each in missing:
+            with suppress(OSError):  # another program has created a file there
+                each.rmdir()
+        raise
+
+
+@contextmanager
+def unless_running(name: str) -> Iterator[None]:
+    """If the block finds the database ``name`` locked, tell the operator to stop its member."""
+    try:
+        yield
+    except DatabaseInUseError as error:
+        raise BackendError(f"{name}: a member is running on this database; stop it first") from error
+
+
+@contextmanager
+def locked_wal(location: WALLocation, name: str) -> Iterator[Recovered]:
+    """Read a WAL, and keep it locked during the block."""
+    with unless_running(name):
+        wal, contents = location.open()
+    with closing(wal):
+        yield contents
+
+
+def read_wal(location: WALLocation, name: str) -> Recovered:
+    """The contents of a WAL that no member uses."""
+    with locked_wal(location, name) as contents:
+        return contents
+
+
+def _delete(path: Path) -> None:
+    if path.is_dir() and not path.is_symlink():
+        shutil.rmtree(path)
+    else:
+        path.unlink()
