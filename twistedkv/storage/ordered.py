@@ -106,8 +106,11 @@ class OrderedBackend(ABC):
         stop = b"l" if is_endless else _name_of_key(end)[:_NAME_BYTES]  # all names begin with k
         revisions = []
         with self.transaction() as txn:
-            while (pair := next(txn.items(position), None)) and pair[0][:_NAME_BYTES] <= stop:
-                name = pair[0][: -_NUMBER.size]
+            while True:
+                found, _ = next(txn.items(position), (None, None))
+                if found is None or found[:_NAME_BYTES] > stop:
+                    break
+                name = found[: -_NUMBER.size]  # without the revision
                 revisions.append(_newest(txn, name, last))
                 position = name + b"\xff"  # after all revisions of this key
         rows = [row for row in self.rows(revisions) if key <= row.key and (is_endless or row.key < end)]
@@ -214,7 +217,10 @@ def _times_after(txn: OrderedTransaction, second: int) -> Iterator[RevisionTime]
 def _drop_times(txn: OrderedTransaction, first: int, last: int) -> None:
     """Delete the times without rows, after rows between these main revisions were deleted."""
     time = _time_of(txn, first) or next(_times_after(txn, 0), None)
-    while time and time.revision <= last and (following := next(_times_after(txn, time.second), None)):
+    while time and time.revision <= last:
+        following = next(_times_after(txn, time.second), None)
+        if following is None:  # the last time always stays
+            return
         if not _has_rows(txn, time.revision, following.revision - 1):
             txn.delete(_name_of_time(time.revision))
             txn.delete(_name_of_second(time.second))

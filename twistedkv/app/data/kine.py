@@ -65,7 +65,8 @@ def storage_url(endpoint: str) -> str:
     except ValueError as error:
         raise BackendError(f"bad URL for --kine: {error}") from error
     parameters["dbname"] = parameters.get("dbname", _DEFAULT_DATABASE).lower()
-    if schema := parameters.pop("search_path", ""):  # libpq does not pass unknown parameters to the server
+    schema = parameters.pop("search_path", "")
+    if schema:  # libpq does not pass unknown parameters to the server
         parameters["options"] = f"{parameters.get('options', '')} -csearch_path={schema}".lstrip()
     known = {name: value for name, value in parameters.items() if name not in _PGX_PARAMETERS}
     return f"postgresql://?{urlencode(known, quote_via=quote)}"
@@ -95,7 +96,8 @@ def open_kine(url: str) -> Iterator[KineTable]:
     assert isinstance(backend, SQLBackend)
     dialect, name = backend.dialect, without_password(url)
     with _connected(dialect) as connection:
-        if not inspect(connection).has_table(_KINE.name) or not (last := connection.scalar(_LAST)):
+        last = connection.scalar(_LAST) if inspect(connection).has_table(_KINE.name) else 0
+        if not last:
             raise BackendError(f"{name} has no data of kine")
         deadline = time.monotonic() + QUIET_S
         while time.monotonic() < deadline:
@@ -136,7 +138,8 @@ class KineTable:
         if self.revision > MAX_MAIN:
             raise BackendError(f"{name}: revision {self.revision} is too high; the highest is {MAX_MAIN}")
         recent = connection.execute(select(func.count()).where(_KINE.c.id > self._compacted)).scalar_one()
-        if last - self._compacted - recent > MAX_MISSING:
+        missing = last - self._compacted - recent
+        if missing > MAX_MISSING:  # the history is given up, because filling its gaps would take too many rows
             self._compacted = last
         self.size_bytes = int(connection.scalar(select(func.sum(_BYTES))) or 0)
         self.identity = f"{name} {last} {self._compacted} {self.size_bytes}".encode()  # changes with the table
@@ -163,7 +166,7 @@ class KineTable:
             raise _failure(self._dialect, error) from error
         with _connected(self._dialect) as connection:  # the transaction does not see later rows
             _check_unchanged(connection, self._name, self._last)
-        # kine's lease ID is the TTL. As after a restart of kine, the time begins anew.
+        # kine's lease ID is the TTL. As after a restart of kine, the time begins again.
         for ttl_s in {key.ttl_s for key in self._live.values()} - {0}:
             batch.records[Bucket.LEASES, record_key(ttl_s)] = encode_record(GrantedLease(ttl_s, ttl_s))
         for bucket, key, value in cluster_records(cluster):
@@ -177,7 +180,8 @@ class KineTable:
         before = max(self._compacted, 1)
         for found in self._rows():
             row = self._convert(found)
-            for main in range(before + 1, found.id + (row is None)):
+            gap_end = found.id + 1 if row is None else found.id
+            for main in range(before + 1, gap_end):
                 yield RevisionRow(pack(main), b"", 0, 0, 0, b"", False)
             before = max(before, found.id)
             if row is not None:
@@ -187,7 +191,10 @@ class KineTable:
         """All rows, ascending. The drivers load a whole result, so the sizes decide where each query ends."""
         number, after = _KINE.c.id, 0
         sizes = select(number, _BYTES).where(number <= self._last).order_by(number).limit(BATCH_ROWS)
-        while page := self._connection.execute(sizes.where(number > after)).all():
+        while True:
+            page = self._connection.execute(sizes.where(number > after)).all()
+            if not page:
+                return
             total = 0
             for end, size in page:
                 total += size or 0
@@ -204,8 +211,9 @@ class KineTable:
         if name == _CLIENTS_COMPACTION:
             name, value = _COMPACTION, value.partition(b"|")[2] or b"0"
         key = name.encode()
-        if not row.created and (spelled := self._keys.get(row.prev_revision, key)).lower() == key.lower():
-            key = spelled  # MySQL ignores the case of names, so a deletion of "A" has deleted "a"
+        previous_key = self._keys.get(row.prev_revision, key)
+        if not row.created and previous_key.lower() == key.lower():
+            key = previous_key  # MySQL ignores the case of names, so a deletion of "A" has deleted "a"
         before = self._live.pop(key, None)
         if before is not None:
             del self._keys[before.revision]
@@ -219,7 +227,8 @@ class KineTable:
         else:
             created, version = main, 1
         ttl_s = max(row.lease or 0, 0)
-        self._live[key], self._keys[main] = _LiveKey(main, created, version, ttl_s), key
+        self._live[key] = _LiveKey(main, created, version, ttl_s)
+        self._keys[main] = key
         return RevisionRow(pack(main), key, created, version, ttl_s, value, False)
 
 

@@ -45,7 +45,7 @@ class ScratchFile(io.RawIOBase):
 
     def seek(self, offset: int, whence: int = os.SEEK_SET) -> int:
         size = max(os.fstat(self.fileno()).st_size - _HEAD_BYTES, 0)
-        self._position = offset + (0, self._position, size)[whence]
+        self._position = offset + {os.SEEK_SET: 0, os.SEEK_CUR: self._position, os.SEEK_END: size}[whence]
         return self._position
 
     def read_at(self, size: int, offset: int) -> bytes:

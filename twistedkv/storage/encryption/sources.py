@@ -43,15 +43,28 @@ def read_keyring(file: str, command: str) -> Keyring | None:
         raise BackendError(
             f"--encryption-key-command {error}; run it yourself, and note that it gets no shell"
         ) from None
+    return Keyring(_parse_keys(text, source), source)
+
+
+def _parse_keys(text: str, source: str) -> list[bytes]:
     keys = []
     for number, line in enumerate(text.split("\n"), 1):  # splitlines() would also split some letters of UTF-8
-        if word := line.partition("#")[0].strip():
-            try:
-                keys.append(bytes.fromhex(word) if len(word) == 2 * KEY_BYTES else b64decode(word, validate=True))
-            except ValueError:
-                keys.append(b"")
-            if len(keys[-1]) != KEY_BYTES:
-                raise BackendError(f"line {number} of {source} is not a key of 32 bytes in Base64 or hex; {_MAKE}")
+        without_comment, _, _ = line.partition("#")
+        word = without_comment.strip()
+        if not word:
+            continue
+        key = _decode_key(word)
+        if key is None:
+            raise BackendError(f"line {number} of {source} is not a key of 32 bytes in Base64 or hex; {_MAKE}")
+        keys.append(key)
     if not keys:
         raise BackendError(f"{source} has no encryption key; {_MAKE}")
-    return Keyring(keys, source)
+    return keys
+
+
+def _decode_key(word: str) -> bytes | None:
+    try:
+        key = bytes.fromhex(word) if len(word) == 2 * KEY_BYTES else b64decode(word, validate=True)
+    except ValueError:
+        return None
+    return key if len(key) == KEY_BYTES else None

@@ -7,15 +7,23 @@ from collections.abc import Iterator, Mapping
 
 MIN_PACKET_BYTES = 16 << 20  # MariaDB's default; the driver doubles the size of values
 
-# PyMySQL's OperationalError also stands for wrong statements, so errors are told apart by their numbers. These may pass
-# without a change to the member: a lost or refused connection, a lock, a conflict, a failover, a node without quorum.
+# PyMySQL's OperationalError also stands for wrong statements, so errors are told apart by their numbers.
 DISK_FULL = frozenset({1021, 1114})
-OUTAGES = DISK_FULL | frozenset(
-    {1040, 1044, 1045, 1047, 1053, 1129, 1158, 1159, 1160, 1161, 1180, 1203, 1205, 1213, 1226, 1290, 1317, 1792, 1836}
-    | {1041, 1135, 1874, 1927, 2002, 2003, 2006, 2013, 2014, 2026, 2055, 3032, 3100, 3101, 3169, 4031}
+_TOO_LARGE = frozenset({1153})  # for max_allowed_packet
+_LOGIN_REFUSED = frozenset({1044, 1045, 1129})  # no access to the database, wrong password, blocked host
+_OVERLOADED = frozenset({1040, 1041, 1135, 1203, 1226})  # too many connections, or no memory or threads
+_CONNECTION_FAILED = frozenset({1158, 1159, 1160, 1161, 2002, 2003, 2006, 2013, 2014, 2026, 2055})
+_ROLLED_BACK = frozenset({1180, 1205, 1213, 1317, 3100, 3101})  # a lock, a deadlock, KILL QUERY, or a failed commit
+_SESSION_ENDED = frozenset({1053, 1927, 3169, 4031})  # by a shutdown, KILL, or a timeout
+_SERVER_NOT_WRITABLE = frozenset({1047, 1290, 1792, 1836, 1874, 3032})  # no quorum, read-only, or offline
+
+# These errors can end without a change to the member, so it tries again.
+OUTAGES = (
+    DISK_FULL | _LOGIN_REFUSED | _OVERLOADED | _CONNECTION_FAILED | _ROLLED_BACK | _SESSION_ENDED | _SERVER_NOT_WRITABLE
 )
-# After these the session is replaced, because another server may be the right one, or the setting may have been raised.
-RECONNECTS = frozenset({1047, 1053, 1153, 1290, 1792, 1836, 1874, 1927, 3032, 3169, 4031})
+# After these the session is replaced: another server may be the primary now, or a limit may have been raised.
+RECONNECTS = _SESSION_ENDED | _SERVER_NOT_WRITABLE | _TOO_LARGE
+
 _GRANT = "run GRANT ALL ON {database}.* TO {user}@'HOST', with the host of that account"
 _ADVICE = {
     (1021, 1114): "make room on the disk of the database server",
@@ -49,7 +57,10 @@ _ADVICE_BY_TEXT = {  # the driver has one number for all failed connections; the
     r"\[SSL": "check ssl-cert and ssl-key in --storage, and the server's settings for TLS",
     "writeset size": "raise wsrep_max_ws_size on all nodes",
 }
-_READ_ONLY = ("read_only", "innodb_read_only", "transaction_read_only", "tx_read_only")  # Aurora's readers: the second
+# A server is read-only if any of these variables is on. The readers of Amazon Aurora set innodb_read_only.
+_READ_ONLY = ("read_only", "innodb_read_only", "transaction_read_only", "tx_read_only")
+_OLDEST_MARIADB = (10, 6)
+_OLDEST_MYSQL = (8, 0, 24)  # before it, ANALYZE makes all statements wait for the slowest query of any other program
 SETTINGS = (  # the server's variables that are read for each connection
     *_READ_ONLY,
     *("version", "version_comment", "max_allowed_packet"),
@@ -61,18 +72,27 @@ SETTINGS = (  # the server's variables that are read for each connection
 
 def number_of(error: BaseException | None) -> int:
     """The number of an error of the driver; 0 if it has none."""
-    return error.args[0] if error is not None and error.args and isinstance(error.args[0], int) else 0
+    if error is None or not error.args:
+        return 0
+    number = error.args[0]
+    return number if isinstance(number, int) else 0
 
 
 def advice_for(number: int, message: str) -> str:
     """What to do about an error, with the fields ``user`` and ``database``; empty if that is not known."""
-    by_text = (text for pattern, text in _ADVICE_BY_TEXT.items() if re.search(pattern, message))
-    return next(by_text, "") or next((text for numbers, text in _ADVICE.items() if number in numbers), "")
+    for pattern, advice in _ADVICE_BY_TEXT.items():
+        if re.search(pattern, message):
+            return advice
+    for numbers, advice in _ADVICE.items():
+        if number in numbers:
+            return advice
+    return ""
 
 
 def is_galera(settings: Mapping[str, str]) -> bool:
     """Whether the server is a node of a Galera cluster."""
-    return settings.get("wsrep_provider", "none").lower() not in ("none", "") and settings.get("wsrep_on") != "OFF"
+    has_provider = settings.get("wsrep_provider", "none").lower() not in ("none", "")
+    return has_provider and settings.get("wsrep_on") != "OFF"
 
 
 def is_read_only(settings: Mapping[str, str]) -> bool:
@@ -82,26 +102,37 @@ def is_read_only(settings: Mapping[str, str]) -> bool:
 
 def refusals(settings: Mapping[str, str]) -> Iterator[str]:
     """The reasons why a member must not write to this server."""
-    version = settings["version"]
-    # In earlier versions of MySQL, ANALYZE makes all statements wait for the slowest query of any other program.
-    oldest = (10, 6) if "MariaDB" in version else (8, 0, 24)
-    if other := re.search("TiDB|Vitess", f"{version} {settings.get('version_comment')}"):
-        yield f"{other[0]} cannot replace all data in one transaction; use MySQL, MariaDB or PostgreSQL"
-    elif tuple(map(int, re.findall(r"\d+", version)[:3])) < oldest:
-        yield f"the server has version {version}; upgrade it to MySQL 8.0.24 or MariaDB 10.6"
+    yield from _refusals_of_version(settings)
     if int(settings["max_allowed_packet"]) < MIN_PACKET_BYTES:
         yield f"max_allowed_packet is too small for large values; set it to {MIN_PACKET_BYTES >> 20}M or more"
     if settings.get("log_bin") == "ON" and settings.get("binlog_format") == "STATEMENT":
         yield "replicas could get other rows, because binlog_format is STATEMENT; set it to ROW"
     if settings.get("group_replication_group_name") and settings["group_replication_single_primary_mode"] == "OFF":
         yield "a lock would hold on one of several primaries only; turn on group_replication_single_primary_mode"
-    if not is_galera(settings):
-        if "galera" in settings.get("wsrep_provider", "") and settings.get("wsrep_provider_options"):
-            yield "this Galera node would keep writes to itself; turn on wsrep_on"
-    elif split := re.search(
-        r"(pc\.ignore_(?:sb|quorum)) = (?:true|yes|on|1)", settings["wsrep_provider_options"], re.I
-    ):
-        yield f"both parts of a split cluster would accept writes; turn off {split[1]} in wsrep_provider_options"
+    yield from _refusals_of_galera(settings)
+
+
+def _refusals_of_version(settings: Mapping[str, str]) -> Iterator[str]:
+    version = settings["version"]
+    other_product = re.search("TiDB|Vitess", f"{version} {settings.get('version_comment')}")
+    if other_product:
+        yield f"{other_product.group()} cannot replace all data in one transaction; use MySQL, MariaDB or PostgreSQL"
+        return
+    numbers = tuple(int(digits) for digits in re.findall(r"\d+", version)[:3])
+    oldest = _OLDEST_MARIADB if "MariaDB" in version else _OLDEST_MYSQL
+    if numbers < oldest:
+        yield f"the server has version {version}; upgrade it to MySQL 8.0.24 or MariaDB 10.6"
+
+
+def _refusals_of_galera(settings: Mapping[str, str]) -> Iterator[str]:
+    options = settings.get("wsrep_provider_options", "")
+    if is_galera(settings):
+        unsafe = re.search(r"(?P<name>pc\.ignore_(sb|quorum)) = (true|yes|on|1)", options, re.IGNORECASE)
+        if unsafe:
+            name = unsafe["name"]
+            yield f"both parts of a split cluster would accept writes; turn off {name} in wsrep_provider_options"
+    elif options and "galera" in settings.get("wsrep_provider", ""):
+        yield "this Galera node would not replicate its writes; turn on wsrep_on"
 
 
 def risks(settings: Mapping[str, str]) -> Iterator[str]:

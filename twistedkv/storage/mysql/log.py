@@ -65,12 +65,14 @@ class MySQLWithLog(MySQL, LogDialect):
         for (name,) in connection.execute(_NOT_INNODB, list(log_metadata.tables)):
             reason = f"a table without transactions can lose writes; run ALTER TABLE {name} ENGINE = InnoDB"
             raise BackendError(f"{self.display_url}: {reason}")
-        if wait_s and (enabled := connection.execute(_SEMI_SYNC)):
+        enabled = connection.execute(_SEMI_SYNC) if wait_s else []
+        if enabled:
+            variable, *_ = enabled[0]
             _log.warn(
                 "{database}: semi-synchronous replication becomes asynchronous when no replica answers in time, and a "
                 "failover can then lose acknowledged writes; set {name}_timeout very high, and watch {name}_status",
                 database=self.display_url,
-                name=enabled[0][0].removesuffix("_enabled"),
+                name=variable.removesuffix("_enabled"),
             )
         return self.begin_session(connection, WAL_LOCK, wait_s)
 

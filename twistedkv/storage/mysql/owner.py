@@ -39,7 +39,8 @@ class Owner:
     def __init__(self, connect: Callable[[], Session]) -> None:
         self._connect = connect
         self._process = uuid4().hex
-        self._seen: tuple[object, float] = (None, 0.0)  # another owner's row, and since when it has been the same
+        self._seen: object = None  # the row of another owner
+        self._seen_since_s = 0.0  # when that row has last changed
         self._released = Event()
         self._heart = Thread(target=self._beat, name="heartbeat", daemon=True)
 
@@ -76,9 +77,10 @@ class Owner:
         ((process, beat),) = rows
         if process == self._process:
             return True
-        if rows != self._seen[0]:
-            self._seen = rows, monotonic()
-        if process and monotonic() - self._seen[1] < SILENCE_S:
+        if rows != self._seen:
+            self._seen = rows
+            self._seen_since_s = monotonic()
+        if process and monotonic() - self._seen_since_s < SILENCE_S:
             return False
         session.execute(f"{_CHANGE} AND beat = %s", self._process, process, beat)
         return bool(session.affected_rows())

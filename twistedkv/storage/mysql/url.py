@@ -8,8 +8,10 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass, field
-from typing import Final
+from typing import Final, NamedTuple
 from urllib.parse import quote, unquote
+
+from twistedkv.storage.urls import with_query
 
 SCHEMES: Final = ("mysql", "mariadb", "mysql+pymysql", "mariadb+pymysql")
 PORT: Final = 3306
@@ -30,25 +32,40 @@ _IGNORED: Final = (  # those of kine's driver that have no effect here
 )
 
 
+class Server(NamedTuple):
+    """Where to connect."""
+
+    host: str  # or the path of a socket
+    port: int  # 0 for a socket
+
+    def __str__(self) -> str:
+        return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
+
+
 @dataclass(frozen=True)
 class MySQLURL:
     """A URL in parts, decoded."""
 
     user: str
     password: str = field(repr=False)
-    servers: tuple[tuple[str, int], ...]  # hosts and ports; a socket has its path and 0
+    servers: tuple[Server, ...]
     database: str
     tls: dict[str, str]  # ssl-mode, and those of ssl-ca, ssl-cert and ssl-key that are given
 
     def shown(self, with_user: bool = True, with_tls: bool = False) -> str:
         """A valid URL for the same database, without the password."""
-        (path, port), *_ = self.servers
-        hosts = ",".join(f"[{host}]:{port}" if ":" in host else f"{host}:{port}" for host, port in self.servers)
         user = f"{quote(self.user, safe='')}@" if with_user and self.user else ""
-        query = {} if port else {"unix-socket": path}
-        query |= self.tls if with_tls and self.tls != {"ssl-mode": "preferred"} else {}
-        parameters = "&".join(f"{name}={quote(value)}" for name, value in query.items())
-        return f"mysql://{user}{hosts if port else ''}/{quote(self.database, safe='')}{parameters and '?'}{parameters}"
+        parameters = {}
+        first = self.servers[0]
+        if first.port:
+            servers = ",".join(map(str, self.servers))
+        else:
+            servers = ""
+            parameters["unix-socket"] = first.host
+        if with_tls and self.tls != {"ssl-mode": "preferred"}:
+            parameters.update(self.tls)
+        query = [f"{name}={quote(value)}" for name, value in parameters.items()]
+        return with_query(f"mysql://{user}{servers}/{quote(self.database, safe='')}", query)
 
 
 def parse(url: str) -> MySQLURL:
@@ -62,21 +79,25 @@ def parse(url: str) -> MySQLURL:
     if not (found and rest.startswith("//")):
         raise ValueError("it must name a server and a database")
     parts = found.groupdict("")
-    user, password = (parts[name] if found.re is _KINE else unquote(parts[name]) for name in ("user", "password"))
+    user, password = parts["user"], parts["password"]
+    if found.re is _USUAL:
+        user, password = unquote(user), unquote(password)
     tls = _parameters(parts["query"])
     socket = tls.pop("unix-socket", parts.get("socket"))
     hosts = parts["servers"].split(",")
     if len(hosts) > 1 and not all(hosts):  # it would stand for localhost, and the password would be sent there
         raise ValueError("each comma must be between two servers")
-    servers = ((socket, 0),) if socket else tuple(map(_server, hosts))
+    servers = (Server(socket, 0),) if socket else tuple(map(_server, hosts))
     return MySQLURL(user, password, servers, unquote(parts["database"]), tls)
 
 
-def _server(text: str) -> tuple[str, int]:
+def _server(text: str) -> Server:
     found = _SERVER.fullmatch(text)
-    if not (found and 0 < (port := int(found["port"] or PORT)) < 1 << 16):
-        raise ValueError("each server must be a host, or a host with a port from 1 to 65535")
-    return found["address"] or found["name"] or "localhost", port
+    if found:
+        port = int(found["port"] or PORT)
+        if 0 < port < 1 << 16:
+            return Server(found["address"] or found["name"] or "localhost", port)
+    raise ValueError("each server must be a host, or a host with a port from 1 to 65535")
 
 
 def _parameters(query: str) -> dict[str, str]:
@@ -98,6 +119,6 @@ def _parameters(query: str) -> dict[str, str]:
         raise ValueError("ssl-ca requires the ssl-mode verify_identity or verify_ca")
     if mode == "verify_ca" and "ssl-ca" not in found:  # anyone can get a certificate from a public CA
         raise ValueError("the ssl-mode verify_ca requires ssl-ca")
-    if ("ssl-key" in found and "ssl-cert" not in found) or ("ssl-cert" in found and mode in SSL_MODES[:2]):
+    if ("ssl-key" in found and "ssl-cert" not in found) or ("ssl-cert" in found and mode in ("disabled", "preferred")):
         raise ValueError("ssl-key requires ssl-cert, which requires an ssl-mode that enforces TLS")
     return found

@@ -168,7 +168,8 @@ def _can_lock(server: pq.abc.PGconn, lock: int) -> bool:
                 if not selector.select(POOLER_WAIT_S):
                     raise TimeoutError
                 server.consume_input()
-            if (result := server.get_result()) is None:
+            result = server.get_result()
+            if result is None:
                 return locked
             if result.status != pq.ExecStatus.TUPLES_OK:
                 raise error_from_result(result)

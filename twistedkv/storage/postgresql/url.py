@@ -44,7 +44,8 @@ def parse(url: str) -> PostgreSQLURL:
     if not rest.startswith("//"):
         raise ValueError("// must follow the scheme")
     for reading in _READINGS:
-        if found := reading.fullmatch(rest, 2):
+        found = reading.fullmatch(rest, 2)
+        if found:
             with suppress(ValueError):
                 return _read(found.groupdict(""))
     raise ValueError(f"it cannot be parsed; ports must be numbers, parameters must be name=value, and {ENCODING}")
@@ -57,7 +58,7 @@ def _read(parts: dict[str, str]) -> PostgreSQLURL:
     written = {"user": parts["user"], "password": parts["password"], "host": hosts, "port": ports}
     parameters = {name: _decode(value) for name, value in {**written, "dbname": parts["path"][1:]}.items() if value}
     query = [each for each in parts["query"].split("&") if each]
-    listed = []
+    listed = []  # the values of all parameters named host
     for each in query:
         name, value = each.split("=", 1)
         name, value = _decode(name), _decode(value.replace("+", " ") if name == "options" else value)
@@ -67,7 +68,8 @@ def _read(parts: dict[str, str]) -> PostgreSQLURL:
             name, value = "sslmode", "require"
         if value:
             parameters[name] = value
-            listed += [value] if name == "host" else []
+            if name == "host":
+                listed.append(value)
     if len(listed) > 1 or (listed and re.fullmatch(r"[\w.-]+:\d+", listed[0])):
         parameters["host"], ports = _split_servers(listed)
         if ports.strip(","):
@@ -81,7 +83,8 @@ def _split_servers(servers: list[str]) -> tuple[str, str]:
     """The hosts and the ports, each separated by commas."""
     hosts, ports = [], []
     for server in servers:
-        if (found := _SERVER.fullmatch(server)) is None:
+        found = _SERVER.fullmatch(server)
+        if found is None:
             raise ValueError("this is not a host with a port")
         hosts.append(found["address"] or found["name"])
         ports.append(found["port"] or "")

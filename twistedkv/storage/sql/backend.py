@@ -361,22 +361,40 @@ class SQLBackend:
 
         Other calls may run between the steps. Rows that are written meanwhile are left to the next pass.
         """
+        yield from self._scrub_records()
+        yield from self._scrub_rows()
+        yield from self._scrub_entries()
+
+    def _scrub_records(self) -> Iterator[None]:
         for bucket, table in buckets.items():
-            self.records(bucket)
+            self.records(bucket)  # verifies them
             old = select(*table.c["key", "value"]).where(table.c.checksum.is_(None), table.c.key != MARK)
             while self._renew(bucket, old.limit(SCRUB_ROWS)):
                 yield
+
+    def _scrub_rows(self) -> Iterator[None]:
+        """Verify each row, and that it has its entry."""
         first, end = 0, self._newest
-        while rows := self.scan_page(first, end, SCRUB_ROWS, PAGE_BYTES).rows:
+        while True:
+            rows = self.scan_page(first, end, SCRUB_ROWS, PAGE_BYTES).rows
+            if not rows:
+                return
             with self._connected() as connection:
                 check_entries(self._dialect, connection, first, min(rows[-1].revision, self._indexed))
-                if old_rows := unchecked(connection, rows):
+                old_rows = unchecked(connection, rows)
+                if old_rows:
                     with self._transaction(connection):
                         add_checksums(self._dialect, connection, old_rows)
             first = rows[-1].revision + 1
             yield
+
+    def _scrub_entries(self) -> Iterator[None]:
+        """Verify the entry of each live key, and that it has its row."""
         key = b"\0"
-        while (live := self.columns_at(key, FROM_KEY, self._indexed, SCRUB_ROWS)).keys:
+        while True:
+            live = self.columns_at(key, FROM_KEY, self._indexed, SCRUB_ROWS)
+            if not live.keys:
+                return
             with self._connected() as connection:
                 check_exist(connection, live.revisions)
             key = live.keys[-1] + b"\0"

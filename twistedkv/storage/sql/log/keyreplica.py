@@ -156,9 +156,13 @@ class KeyReplica:
             self._decrypt = self._decryption({META_ENCRYPTION: before.keys} if before.keys else {})
         # Up to this revision, no compaction can delete a row that was not read.
         complete = max(main_of(self._last), self._content.revision) if self._content else before.swept
-        while rows := self._database.rows(connection, _ROWS.limit(ROWS_PER_STEP), {"after": self._last}):
-            replay(self._index, self._decrypt(list(verified_rows(rows))))
-            self._last = rows[-1][0]
+        while True:
+            stored = self._database.rows(connection, _ROWS.limit(ROWS_PER_STEP), {"after": self._last})
+            if not stored:
+                break
+            rows = self._decrypt(list(verified_rows(stored)))
+            replay(self._index, rows)
+            self._last = rows[-1].revision
             yield False
         after = self._describe(connection)
         for former, later in ((self._content or before, before), (before, after)):
@@ -187,7 +191,10 @@ class KeyReplica:
         """
         gone: list[bytes] = []
         newest = (each for chunk in self._index.chunks for each in zip(chunk.keys, chunk.column(REVISION), strict=True))
-        while keys := {revision: key for key, revision in islice(newest, KEYS_PER_STEP)}:
+        while True:
+            keys = {revision: key for key, revision in islice(newest, KEYS_PER_STEP)}
+            if not keys:
+                break
             existing = self._database.existing(connection, [*keys])
             gone += [keys[revision] for revision in keys.keys() - existing]
             yield False

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import cache
 from itertools import pairwise
 from operator import itemgetter
-from typing import Any
+from typing import Any, NamedTuple
 
 from sqlalchemy import (
     BigInteger,
@@ -49,6 +49,7 @@ _first, _last, _limit = (bindparam(name, type_=BigInteger) for name in ("first",
 _wanted: ColumnElement[Any] = bindparam("wanted", expanding=True)
 _size = func.length(_row.key) + func.length(_row.value)
 _is_tombstone = and_(_row.tombstone, _row.version == constant(0))  # so that one damaged field does not drop a row
+_revision_of, _key_of = itemgetter(0), itemgetter(1)  # all rows of the driver begin with these columns
 
 
 class _Repeated:
@@ -102,6 +103,22 @@ def _in_order(query: Query) -> Query:
     return query.where(_row.revision >= _first, _row.revision <= _last).order_by(_row.revision).limit(_limit)
 
 
+class _RangeQueries(NamedTuple):
+    """The queries for the entries from the parameter ``start`` on."""
+
+    later_key: Query  # the key of the entry that follows ``limit`` others
+    live: Query  # the newest entry of each key, except tombstones
+    live_count: Query  # how many those are
+
+
+class _Part(NamedTuple):
+    """How to read one part of a range."""
+
+    live: Query
+    live_count: Query | None  # None if the part is a single key
+    bounds: dict[str, object]
+
+
 class PlainKeyPages:
     """Reads a range in parts of a limited number of entries, and skips the history of a key that fills a part."""
 
@@ -114,7 +131,7 @@ class PlainKeyPages:
         newest = select(func.max(_entry.revision)).where(of_key, _entry.revision <= _last).correlate(None)
         self._of_key = entries.where(of_key, _entry.revision == newest.scalar_subquery())
         self._whole_keys = select(_row.revision, _row.key).where(_row.revision.in_(_wanted))
-        self._queries = {}  # by whether the range has no end
+        self._queries: dict[bool, _RangeQueries] = {}  # by whether the range has no end
         for is_endless in (False, True):
             within = [_entry.key >= bindparam("start"), *([] if is_endless else [_entry.key < bindparam("end")])]
             later = select(_entry.key).where(*within).order_by(_entry.key).limit(1).offset(_limit)
@@ -123,62 +140,78 @@ class PlainKeyPages:
             found = groups.where(*within, _entry.revision <= _last).group_by(_entry.key).limit(NO_LIMIT).subquery()
             live = entries.join(found, and_(_entry.key == found.c.key, _entry.revision == found.c.revision))
             live = live.where(*within)
-            self._queries[is_endless] = later, live, live.with_only_columns(func.count())
+            self._queries[is_endless] = _RangeQueries(later, live, live.with_only_columns(func.count()))
 
     def columns(self, connection: Connection, key: bytes, range_end: bytes | None, last: int, limit: int) -> KeyColumns:
         found = KeyColumns.of(())
-        for query, _, bounds in self._parts(connection, key, range_end, last):
-            part = KeyColumns.of(verified_entries(self._live(connection, query, bounds, key, range_end)))
+        for part in self._parts(connection, key, range_end, last):
+            live = KeyColumns.of(verified_entries(self._live(connection, part, key, range_end)))
             room = (limit or NO_LIMIT) - len(found.keys)
-            for column, more in zip(found, part, strict=True):
+            for column, more in zip(found, live, strict=True):
                 column.extend(more[:room])  # type: ignore[attr-defined, index]
             if limit and len(found.keys) == limit:
                 break
         return found
 
     def count(self, connection: Connection, key: bytes, range_end: bytes | None, last: int) -> int:
+        # The index has only the heads of long keys, so the database cannot count between long bounds.
         is_exact = max(len(key), len(range_end or b"")) < self._head_bytes
-        return sum(
-            connection.execute(count, bounds).scalar_one()
-            if is_exact and count is not None
-            else len(self._live(connection, query, bounds, key, range_end))
-            for query, count, bounds in self._parts(connection, key, range_end, last)
-        )
+        total = 0
+        for part in self._parts(connection, key, range_end, last):
+            if is_exact and part.live_count is not None:
+                total += connection.execute(part.live_count, part.bounds).scalar_one()
+            else:
+                total += len(self._live(connection, part, key, range_end))
+        return total
 
-    def _parts(
-        self, connection: Connection, key: bytes, range_end: bytes | None, last: int
-    ) -> Iterator[tuple[Query, Query | None, dict[str, object]]]:
-        """The queries for each part's live entries and their number. Keys with the same head are in the same part."""
-        head_bytes, span = self._head_bytes, SAMPLE_ENTRIES
+    def _parts(self, connection: Connection, key: bytes, range_end: bytes | None, last: int) -> Iterator[_Part]:
+        """Divide a range into parts of growing size. Keys with the same head are in the same part."""
+        head_bytes = self._head_bytes
         if range_end is None and len(key) <= head_bytes:
-            yield self._of_key, None, {"start": key, "last": last}
+            yield _Part(self._of_key, None, {"start": key, "last": last})
             return
         start: bytes | None = key[:head_bytes]
-        end = key + b"\0" if range_end is None else None if range_end == FROM_KEY else range_end
+        end = _end_of(key, range_end)
         if end is not None and len(end) > head_bytes:
             end = after_prefix(end[:head_bytes])
+        span = SAMPLE_ENTRIES
         while start is not None and (end is None or start < end):
-            later = connection.execute(self._queries[end is None][0], {"start": start, "end": end, "limit": span})
-            stop = end if (entry := later.scalar()) is None else entry[:head_bytes]
-            if stop == start and len(start) < head_bytes:
-                yield self._of_key, None, {"start": start, "last": last}
-                start, span = start + b"\0", SAMPLE_ENTRIES
+            query = self._queries[end is None].later_key
+            later_key = connection.execute(query, {"start": start, "end": end, "limit": span}).scalar()
+            stop = end if later_key is None else later_key[:head_bytes]
+            if stop == start and len(start) < head_bytes:  # the history of one key fills the part
+                yield _Part(self._of_key, None, {"start": start, "last": last})
+                start += b"\0"
+                span = SAMPLE_ENTRIES
                 continue
-            stop = after_prefix(start) if stop == start else stop
-            _, live, count = self._queries[stop is None]
-            yield live, count, {"start": start, "end": stop, "last": last}
-            start, span = stop, min(2 * span, PART_ENTRIES)
+            if stop == start:  # long keys with the same head fill the part
+                stop = after_prefix(start)
+            queries = self._queries[stop is None]
+            yield _Part(queries.live, queries.live_count, {"start": start, "end": stop, "last": last})
+            start = stop
+            span = min(2 * span, PART_ENTRIES)
 
-    def _live(
-        self, connection: Connection, query: Query, bounds: dict[str, object], key: bytes, range_end: bytes | None
-    ) -> list[tuple[Any, ...]]:
+    def _live(self, connection: Connection, part: _Part, key: bytes, range_end: bytes | None) -> list[tuple[Any, ...]]:
         """The entries of a part that are in the range, with their whole keys, in order."""
-        rows = self._dialect.rows(connection, query, bounds)
-        if whole := _among(connection, self._whole_keys, (row[0] for row in rows if len(row[1]) >= self._head_bytes)):
-            end = key + b"\0" if range_end is None else range_end
-            rows = [(*whole.get(row[0], row[:2]), *row[2:]) for row in rows]
-            rows = [row for row in rows if key <= row[1] and (range_end == FROM_KEY or row[1] < end)]
-        return sorted(rows, key=itemgetter(1))
+        entries = self._dialect.rows(connection, part.live, part.bounds)
+        shortened = [_revision_of(entry) for entry in entries if len(_key_of(entry)) >= self._head_bytes]
+        whole_keys = _among(connection, self._whole_keys, shortened)
+        if whole_keys:
+            end = _end_of(key, range_end)
+            in_range = []
+            for revision, indexed_key, *others in entries:
+                whole_key = whole_keys[revision].key if revision in whole_keys else indexed_key
+                if key <= whole_key and (end is None or whole_key < end):
+                    in_range.append((revision, whole_key, *others))
+            entries = in_range
+        return sorted(entries, key=_key_of)
+
+
+def _end_of(key: bytes, range_end: bytes | None) -> bytes | None:
+    """The exclusive end of a range as the API gives it; None if it has no end."""
+    if range_end is None:
+        return key + b"\0"
+    return None if range_end == FROM_KEY else range_end
 
 
 class PlainRowPages:
@@ -206,8 +239,10 @@ class PlainRowPages:
     ) -> Page:
         def rows() -> Iterator[RevisionRow]:
             for part in self._parts(connection, self._heads, first, last, NO_LIMIT):
-                kept = _kept(connection, self._keys_of, [head for head in part if head[0] <= compacted], last)
-                yield from self._read(connection, [each for each, *_ in part if each > compacted or each in kept])
+                old = [head for head in part if _revision_of(head) <= compacted]
+                kept = _kept(connection, self._keys_of, old, last)
+                wanted = [revision for revision in map(_revision_of, part) if revision > compacted or revision in kept]
+                yield from self._read(connection, wanted)
 
         return take_page(rows(), limit, limit_bytes)
 
@@ -222,10 +257,15 @@ class PlainRowPages:
     ) -> Iterator[list[tuple[Any, ...]]]:
         count = min(limit, FIRST_ROWS)
         while count > 0:
-            yield (part := self._dialect.rows(connection, query, {"first": first, "last": last, "limit": count}))
-            if len(part) < count or part[-1][0] == last:
+            part = self._dialect.rows(connection, query, {"first": first, "last": last, "limit": count})
+            yield part
+            if len(part) < count:
                 return
-            first, limit = part[-1][0] + 1, limit - count
+            reached, *_ = part[-1]
+            if reached == last:
+                return
+            first = reached + 1
+            limit -= count
             count = min(limit, ROWS_PER_SELECT)
 
     def _read(self, connection: Connection, wanted: Sequence[int]) -> Iterator[RevisionRow]:
@@ -234,8 +274,9 @@ class PlainRowPages:
                 yield self._whole(connection, row)
 
     def _whole(self, connection: Connection, row: tuple[Any, ...]) -> RevisionRow:
-        if row[1] is None:
-            (row,) = self._dialect.rows(connection, self._large, {"first": row[0]})
+        revision, key = row[:2]
+        if key is None:  # the query has left out key and value, because the row is large
+            (row,) = self._dialect.rows(connection, self._large, {"first": revision})
         return next(verified_rows([row]))
 
 
@@ -249,7 +290,9 @@ def _kept(connection: Connection, keys_of: Query, heads: Sequence[tuple[Any, ...
     puts = {key: revision for key, (revision, is_tombstone) in latest.items() if not is_tombstone}
     newest = _newest.run(connection, [(key, last) for key in puts])
     replacing = {key: found for key, found in zip(puts, newest, strict=True) if (found or 0) > puts[key]}
-    if {key: revision for revision, key in _among(connection, keys_of, replacing.values()).values()} != replacing:
+    # An entry is a reason to drop a row only if its own row confirms it, because nothing could verify a deleted row.
+    confirming = _among(connection, keys_of, replacing.values())
+    if {key: revision for revision, key in confirming.values()} != replacing:
         raise DamagedError(compaction.MISMATCH)
     return {revision for key, revision in puts.items() if key not in replacing}
 
@@ -265,12 +308,16 @@ class PlainCompaction:
 
     def step(self, connection: Connection, compacted: int, after: int, limit: int) -> tuple[int, int]:
         heads: list[tuple[Any, ...]] = []
-        stop, size_bytes, limit = after, 0, min(limit, compaction.STEP_KEYS)
+        stop = after  # the last revision examined
+        size_bytes = 0
+        limit = min(limit, compaction.STEP_KEYS)
         while len(heads) < limit and size_bytes < compaction.STEP_BYTES:
             count = min(limit - len(heads), ROWS_PER_SELECT if heads else FIRST_ROWS)
             part = self._dialect.rows(connection, self._heads, {"first": stop + 1, "last": compacted, "limit": count})
             heads += part
-            stop, size_bytes = part[-1][0] if part else stop, size_bytes + sum(head[-1] for head in part)
+            for revision, _, _, row_bytes in part:
+                stop = revision
+                size_bytes += row_bytes
             if len(part) < count or stop == compacted:
                 break
         kept = _kept(connection, self._keys, heads, compacted)
@@ -316,8 +363,9 @@ class PlainRevisionTimes(RevisionTimes):
         return [times[second].revision if second in times else 0 for second in later]
 
     def drop_unused(self, connection: Connection, first: int, last: int) -> None:
-        (begin,), (end,) = _time_before.run(connection, [(first,)]), _time_after.run(connection, [(last,)])
-        spans = list(pairwise(time[0] for time in self.scan(connection, begin or 0, end or last, NO_LIMIT)))
+        (begin,) = _time_before.run(connection, [(first,)])
+        (end,) = _time_after.run(connection, [(last,)])
+        spans = list(pairwise(time.revision for time in self.scan(connection, begin or 0, end or last, NO_LIMIT)))
         rows = _next_row.run(connection, [(pack(main),) for main, _ in spans])
         unused = [main for (main, stop), row in zip(spans, rows, strict=True) if row is None or row >= pack(stop)]
         for some in in_slices(unused, ROWS_PER_SELECT):

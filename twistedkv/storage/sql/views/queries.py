@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from typing import Any
 
@@ -46,36 +46,53 @@ def update_views(connection: Connection, dialect: Dialect) -> None:
     A failure is only logged, because the member does not need them: a table or view of another program may have the
     same name, or the database may lack a function.
     """
-    if (sql := dialect.views) is None:
+    sql = dialect.views
+    if sql is None:
         return
     existing = {row.name: row.query for row in connection.execute(select(view_queries))}
     for name, query in _queries(connection, dialect, sql).items():
-        if existing.get(name) == query:
-            continue
         quoted = connection.dialect.identifier_preparer.quote_identifier(name)
-        # If this member did not create the view, it must not replace it either.
-        statements = sql.replace_view(quoted, query) if name in existing else [f"CREATE VIEW {quoted} AS {query}"]
-        record = view_queries.c.name == name
-        # Where DDL commits, the name is recorded first. Or an interruption would leave a view that nobody owns.
-        if reserves := name not in existing and not dialect.has_transactional_ddl:
-            if inspect(connection).has_table(name):
-                _log.warn(_FAILED, view=name, reason="a table or view of another program has this name")
-                continue
-            connection.execute(insert(view_queries).values(name=name, query=""))
-        try:
-            for statement in ("SAVEPOINT before_view", *statements):
-                connection.exec_driver_sql(statement)
-        except DBAPIError as error:
-            if error.connection_invalidated:
-                raise
-            with suppress(DBAPIError):  # where DDL commits, the savepoint is gone
-                connection.exec_driver_sql("ROLLBACK TO SAVEPOINT before_view")
-            if reserves:
-                connection.execute(delete(view_queries).where(record))
-            _log.warn(_FAILED, view=name, reason=" ".join(str(error.orig.args[-1] if error.orig else error).split()))
-        else:
-            if not connection.execute(update(view_queries).where(record).values(query=query)).rowcount:
-                connection.execute(insert(view_queries).values(name=name, query=query))
+        if name not in existing:  # then a view with this name is another program's, and must not be replaced
+            _create_view(connection, dialect, name, query, f"CREATE VIEW {quoted} AS {query}")
+        elif existing[name] != query and _try(connection, name, sql.replace_view(quoted, query)):
+            _record(connection, name, query)
+
+
+def _create_view(connection: Connection, dialect: Dialect, name: str, query: str, statement: str) -> None:
+    # Where DDL commits, the name is recorded first. Otherwise an interruption would leave a view that nobody owns.
+    reserves_name = not dialect.has_transactional_ddl
+    if reserves_name:
+        if inspect(connection).has_table(name):
+            _log.warn(_FAILED, view=name, reason="a table or view of another program has this name")
+            return
+        connection.execute(insert(view_queries).values(name=name, query=""))
+    if _try(connection, name, [statement]):
+        _record(connection, name, query)
+    elif reserves_name:
+        connection.execute(delete(view_queries).where(view_queries.c.name == name))
+
+
+def _try(connection: Connection, name: str, statements: Iterable[str]) -> bool:
+    """Run the statements for a view. If one fails, undo them, log the reason, and return False."""
+    try:
+        for statement in ("SAVEPOINT before_view", *statements):
+            connection.exec_driver_sql(statement)
+    except DBAPIError as error:
+        if error.connection_invalidated:
+            raise
+        with suppress(DBAPIError):  # where DDL commits, the savepoint is gone
+            connection.exec_driver_sql("ROLLBACK TO SAVEPOINT before_view")
+        message = str(error.orig.args[-1] if error.orig else error)
+        _log.warn(_FAILED, view=name, reason=" ".join(message.split()))
+        return False
+    return True
+
+
+def _record(connection: Connection, name: str, query: str) -> None:
+    """Record that this member owns a view, and its query."""
+    updated = connection.execute(update(view_queries).where(view_queries.c.name == name).values(query=query))
+    if not updated.rowcount:
+        connection.execute(insert(view_queries).values(name=name, query=query))
 
 
 def _queries(connection: Connection, dialect: Dialect, sql: Expressions) -> Mapping[str, str]:
