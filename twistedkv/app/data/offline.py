@@ -36,7 +36,7 @@ from twistedkv.server.snapshot.load import open_etcd_file
 from twistedkv.server.snapshot.restore import META_ORIGIN, Source, begin_anew, write_member
 from twistedkv.state.apply import META_APPLIED_INDEX
 from twistedkv.storage.backend import Backend, BackendError, Bucket
-from twistedkv.storage.encryption.database import EncryptedBackend, encrypted
+from twistedkv.storage.encryption.database import EncryptedBackend, encrypted, with_keyring
 from twistedkv.storage.encryption.scratch import open_content
 from twistedkv.storage.encryption.sources import keyring_of
 from twistedkv.storage.encryption.streams import AUTHORITY_FILES
@@ -215,6 +215,7 @@ def _create_member(
         _check_no_other_member(config, meta, founding)
         directory = WALDirectory(wal_path, Disk(), getattr(backend, "keyring", None))
         location = choose_location(config, backend, directory)
+        with_keyring(location, directory.keyring)
         existing = find_wal(location, directory)
         if existing is not None:
             is_earlier_attempt = existing is location and meta.get(META_ORIGIN) == origin

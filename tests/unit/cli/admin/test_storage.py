@@ -5,12 +5,15 @@ from __future__ import annotations
 from typing import Any
 
 from tests.support.clirunner import CliRunner
+from tests.support.encryption import OLD, write_keys
 from tests.support.etcdfiles import buckets, saved
 from tests.support.storage.databases import sqlite_at
 from tests.support.storagecommands import StorageCase
-from twistedkv.app.data import storagecopy
+from twistedkv.app.data import offline, storagecopy
 from twistedkv.cli.main import main
 from twistedkv.storage.backend import Backend, Batch, Bucket
+from twistedkv.storage.durablelog import LogLocation
+from twistedkv.storage.memory import MemoryBackend
 
 
 class CopyTests(StorageCase):
@@ -67,6 +70,30 @@ class ImportTests(StorageCase):
         """The error says what the directory of a member of etcd has."""
         error = self.fail_with("import", str(self.directory), str(self.directory / "new"))
         self.assertEqual(error, f"{self.directory} is not the data directory of etcd: it has no file member/snap/db")
+
+    def test_log_that_cannot_be_encrypted(self) -> None:
+        """With a key, nothing is written to the log of a plugin that would store it in plain text."""
+        created = []
+
+        class Location(LogLocation):
+            open = None
+
+            def exists(self):
+                return False
+
+            def create(self, contents):
+                created.append(contents)
+
+        class Plugin(MemoryBackend):
+            wal_location = Location()
+
+        self.patch(offline, "open_backend", lambda url, password_command: Plugin())
+        snapshot = self.directory / "snapshot.db"
+        snapshot.write_bytes(saved(buckets()))
+        key = write_keys(self.directory / "key", OLD)
+        error = self.fail_with("import", str(snapshot), str(self.directory / "new"), "--log-in-storage", key)
+        self.assertIn("cannot be encrypted", error)
+        self.assertEqual(created, [])
 
 
 class CheckTests(StorageCase):
