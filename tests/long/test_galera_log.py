@@ -15,6 +15,6 @@ class GaleraTests(SynchronousTestCase):
     def test_refused(self) -> None:
         """A node of a Galera cluster gets no log, and the error says why."""
         with galera(1) as (node,):
-            location = WALDatabase(Place(node.url).dialect())
+            location = WALDatabase(Place(node.url).dialect(), keyring=None)
             self.assertIn("Galera", str(self.assertRaises(BackendError, location.create, Recovered(b"meta"))))
             self.assertFalse(location.exists())

@@ -73,7 +73,7 @@ class CopyTests(SynchronousTestCase):
     def test_new_database(self) -> None:
         """Its tables can be dumped and published."""
         directory = Path(self.mktemp())
-        with shared_authority(PostgreSQLWithLog(self.server.url), directory):
+        with shared_authority(PostgreSQLWithLog(self.server.url), directory, keyring=None):
             ensure_certificates(directory)
         self.check_authority()
         self.check_publication()

@@ -39,7 +39,7 @@ class PostgreSQLCheckTests(SQLDamage, FaultCase):
         contents = Recovered(
             b"m", SnapshotMeta(snapshot, 1), HardState(1, 1, last), entries(snapshot + 1, last - snapshot)
         )
-        WALDatabase(PostgreSQLWithLog(self.url)).create(contents)
+        WALDatabase(PostgreSQLWithLog(self.url), keyring=None).create(contents)
 
     def test_log(self) -> None:
         """A log in the database has no gaps, and continues the state in the other tables."""

@@ -37,7 +37,7 @@ class AnswerTests(SynchronousTestCase):
         self.other = connect(self.server.url)
         self.addCleanup(self.other.close)
         self.other.execute("ALTER ROLE twistedkv SET client_min_messages = error")  # must not hide the warnings
-        self.location = WALDatabase(PostgreSQLWithLog(self.server.url))
+        self.location = WALDatabase(PostgreSQLWithLog(self.server.url), keyring=None)
         self.location.create(Recovered(b"meta"))
         self.wal, _ = self.location.open()
         self.addCleanup(self.wal.close)
@@ -109,7 +109,7 @@ class AnswerTests(SynchronousTestCase):
         suspended.open()
         self.addCleanup(suspended.close)
         suspended.size()
-        self.addCleanup(WALDatabase(second).open()[0].close)
+        self.addCleanup(WALDatabase(second, keyring=None).open()[0].close)
         until(
             "the session has ended",
             lambda: not self.other.execute(f"{LOCKS} AND objid = {ADVISORY_LOCK}").fetchone(),

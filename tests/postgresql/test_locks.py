@@ -25,7 +25,7 @@ class SchemaTests(SynchronousTestCase):
     def setUp(self) -> None:
         self.patch(session, "LOCK_WAIT_S", 0.01)
         self.place = Place()
-        WALDatabase(self.place.dialect()).create(Recovered(b"meta"))
+        WALDatabase(self.place.dialect(), keyring=None).create(Recovered(b"meta"))
 
     def open_state(self, place: Place) -> SQLBackend:
         backend = SQLBackend(PostgreSQLWithLog(place.url, lock_wait_s=0.5))
@@ -34,7 +34,7 @@ class SchemaTests(SynchronousTestCase):
         return backend
 
     def open_wal(self, place: Place) -> WALTable:
-        wal, _ = WALDatabase(place.dialect()).open()
+        wal, _ = WALDatabase(place.dialect(), keyring=None).open()
         self.addCleanup(wal.close)
         return wal
 
@@ -50,7 +50,7 @@ class SchemaTests(SynchronousTestCase):
     def test_other_schemas(self) -> None:
         """Members of this and of an earlier release run side by side, and a takeover ends no session of the others."""
         other = Place()
-        WALDatabase(other.dialect()).create(Recovered(b"meta"))
+        WALDatabase(other.dialect(), keyring=None).create(Recovered(b"meta"))
         self.open_wal(other)
         state, earlier = self.open_state(other), self.earlier_release(Place())
         self.place.execute("INSERT INTO raft_log_owner VALUES ('killed')")

@@ -23,7 +23,7 @@ class LocationTests(waltable.LocationMixin, OnServer):
     def test_an_unreachable_server(self) -> None:
         """The error names the server but not the password."""
         url = self.place.url.set(host="127.0.0.1", port=refusing_port(self), password="secret", query={})
-        location = WALDatabase(PostgreSQLWithLog(url))
+        location = WALDatabase(PostgreSQLWithLog(url), keyring=None)
         for call in (location.exists, location.open, lambda: location.create(Recovered(b"meta"))):
             error = str(self.assertRaises(BackendError, call))
             self.assertIn("refused", error)

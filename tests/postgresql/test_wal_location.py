@@ -33,7 +33,7 @@ CONTENTS = Recovered(b"member 1", hard_state=HardState(1, 1, 3), entries=entries
 class WALLocationTests(SynchronousTestCase):
     def setUp(self) -> None:
         self.url = new_schema().render_as_string(hide_password=False)
-        self.directory = WALDirectory(Path(self.mktemp()) / "wal", Disk())
+        self.directory = WALDirectory(Path(self.mktemp()) / "wal", Disk(), keyring=None)
 
     def config(self, *, log_in_storage: bool = True) -> Config:
         return load_config({"storage": self.url, "log-in-storage": str(log_in_storage)}, {})
@@ -61,7 +61,7 @@ class WALLocationTests(SynchronousTestCase):
         backend.close()
         error = str(self.assertRaises(BackendError, check_wal_was_moved, config, database))
         self.assertIn("table raft_log is missing; to move it there, start the member once with the --data-dir", error)
-        directory = WALDirectory(config.wal_directory, Disk())
+        directory = WALDirectory(config.wal_directory, Disk(), keyring=None)
         directory.create(CONTENTS)
         check_wal_was_moved(config, database)
         directory.delete()

@@ -161,7 +161,7 @@ class Process:
             self.time.seconds,
             Slicer(self.time, SliceSize(items=world.random.choice([1, 2, 5]), bytes=200), budget_s=0, pause_s=0.001),
         )
-        disks = MemberStorage(me, machine.founding.cluster_id, machine.database, loaded, log, recovered)
+        disks = MemberStorage(me, machine.founding.cluster_id, machine.database, loaded, log, recovered, keyring=None)
         member = self.member = build_member(
             host, disks, raft, SimpleTokens(self.time.seconds), world.parts.applier, world.parts.reactions
         )
@@ -191,7 +191,7 @@ class Process:
         directory = machine.config.data_dir / "wal"
         if not ObservedLog.exists(directory):
             machine.config.data_dir.mkdir(parents=True, exist_ok=True)
-            create_wal(WALDirectory(directory, self.disk), machine.founding)
+            create_wal(WALDirectory(directory, self.disk, keyring=None), machine.founding)
         log, recovered = self._opened(directory)
         recovered = finish_installation(log, recovered, loaded.installed, loaded.applied_meta)
         log.persists = lambda entries, term: self._checked(self._checks.persists, entries, term)
@@ -200,6 +200,7 @@ class Process:
     def _opened(self, directory: Path) -> tuple[ObservedLog, Recovered]:
         log, recovered = self._world.parts.log.open(
             directory,
+            keyring=None,
             segment_bytes=SEGMENT_BYTES,
             disk=self.disk,
             nonce=lambda: self._world.random.randbytes(8),

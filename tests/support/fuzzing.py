@@ -285,7 +285,7 @@ def _log_seeds() -> list[bytes]:
 def _read_wal(data: bytes) -> None:
     """The input as a whole segment, and as records whose checksums are valid."""
     for segment in (data, _segment((RecordType.APPEND, data)), _segment((RecordType.SNAPSHOT, data))):
-        recovery = Recovery()
+        recovery = Recovery(keyring=None)
         with suppress(WALError):
             recovery.read(_SEGMENT, segment, True)
             recovery.finish()

@@ -87,7 +87,7 @@ class Member:
     def snapshot(self, path: Path) -> tuple[Snapshot, int]:
         """The state as a message and a file, with the file's checksum."""
         self.flush()
-        copy = StateCopy(path.parent, for_member=True)
+        copy = StateCopy(path.parent, for_member=True, is_encrypted=False)
         copy.begin(self.backend, START_NS)
         while not copy.copy_some():
             self.backend.size()

@@ -232,9 +232,9 @@ class Station:
         loaded = load_state(self.backend, config)
         if not WAL.exists(self.directory):
             self._create_wal()
-        wal, recovered = self.wal_type.open(self.directory, segment_bytes=SEGMENT_BYTES, disk=self.disk)
+        wal, recovered = self.wal_type.open(self.directory, segment_bytes=SEGMENT_BYTES, disk=self.disk, keyring=None)
         recovered = finish_installation(wal, recovered, loaded.installed, loaded.applied_meta)
-        storage = MemberStorage(self.member_id, CLUSTER, self.backend, loaded, wal, recovered)
+        storage = MemberStorage(self.member_id, CLUSTER, self.backend, loaded, wal, recovered, keyring=None)
         host = Host(
             config,
             self.clock,
@@ -257,7 +257,7 @@ class Station:
         return self.member
 
     def _create_wal(self) -> None:
-        wal = WAL.create(self.directory, b"metadata", segment_bytes=SEGMENT_BYTES, disk=self.disk)
+        wal = WAL.create(self.directory, b"metadata", segment_bytes=SEGMENT_BYTES, disk=self.disk, keyring=None)
         changes = bootstrap_changes(self.founders)
         if changes:
             entries = [Entry(1, index, change, EntryType.CONF_CHANGE) for index, change in enumerate(changes, 1)]

@@ -84,12 +84,16 @@ class WALCase(SynchronousTestCase):
 
     def create(self, **options: Any) -> WAL:
         shutil.rmtree(self.directory, ignore_errors=True)
-        wal = WAL.create(self.directory, b"meta", segment_bytes=options.pop("segment_bytes", SMALL), **options)
+        wal = WAL.create(
+            self.directory, b"meta", segment_bytes=options.pop("segment_bytes", SMALL), **options, keyring=None
+        )
         self.opened.append(wal)
         return wal
 
     def open(self, **options: Any) -> tuple[WAL, Recovered]:
-        wal, recovered = WAL.open(self.directory, segment_bytes=options.pop("segment_bytes", SMALL), **options)
+        wal, recovered = WAL.open(
+            self.directory, segment_bytes=options.pop("segment_bytes", SMALL), **options, keyring=None
+        )
         self.opened.append(wal)
         return wal, recovered
 
@@ -97,7 +101,7 @@ class WALCase(SynchronousTestCase):
         """What a restart would find if the process crashed now. Opens a copy of the files; the log stays usable."""
         copy = Path(self.mktemp())
         shutil.copytree(self.directory, copy)
-        wal, recovered = WAL.open(copy, segment_bytes=SMALL)
+        wal, recovered = WAL.open(copy, segment_bytes=SMALL, keyring=None)
         wal.close()
         return recovered
 

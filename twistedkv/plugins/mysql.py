@@ -27,7 +27,7 @@ class MySQLPlugin:
         from twistedkv.storage.sql.log.table import WALDatabase
 
         database = MySQLWithLog(parse(url))
-        return SQLBackend(database, WALDatabase(database))
+        return SQLBackend(database, WALDatabase(database, keyring=None))
 
     def location_of(self, url: str) -> str:
         return parse(url).shown(with_user=False)

@@ -30,7 +30,7 @@ class PostgreSQLPlugin:
         from twistedkv.storage.sql.log.table import WALDatabase  # slow to import, so only when needed
 
         database = PostgreSQLWithLog(url_with(parse(url).parameters))
-        return SQLBackend(database, WALDatabase(database))
+        return SQLBackend(database, WALDatabase(database, keyring=None))
 
     def location_of(self, url: str) -> str:
         """With the user only if the URL names no database, because then the user's name selects it."""

@@ -53,6 +53,7 @@ from twistedkv.state.apply import Applier, Loaded
 from twistedkv.state.auth.caller import header_of
 from twistedkv.state.watch.events import ResponseEncoder
 from twistedkv.storage.backend import Backend, Bucket
+from twistedkv.storage.keyring import Keyring
 from twistedkv.storage.wal.base import DurableWAL
 from twistedkv.storage.wal.format import Recovered
 
@@ -70,6 +71,7 @@ class MemberStorage:
     loaded: Loaded
     wal: DurableWAL
     recovered: Recovered
+    keyring: Keyring | None  # with which the backend and the WAL encrypt
     history: bytes = b""  # see twistedkv.server.ids.new_history
 
 
@@ -198,7 +200,9 @@ def _build_state(
     connect_tokens(applier, tokens)
     times = TimeRecorder(host.wall_s, storage.recovered.last_index, storage.recovered.written_s)
     times.begin(loaded.store.revision, loaded.last_second)
-    database = MemberDatabase(applier, storage.backend, host.worker, host.reactor, host.metrics, life.halt, times)
+    database = MemberDatabase(
+        applier, storage.backend, host.worker, host.reactor, host.metrics, life.halt, times, storage.keyring
+    )
     sweeper = Sweeper(
         applier.store, database.run_after_flush, host.reactor, loaded.compaction_done, host.metrics, needs_hashes
     )

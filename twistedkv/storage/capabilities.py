@@ -21,7 +21,7 @@ from twistedkv.storage.backend import Backend, PagedBackend, TimedBackend
 from twistedkv.storage.optional import Exposes
 from twistedkv.storage.paging import SizedBackend
 from twistedkv.storage.previous import FindsPrevious
-from twistedkv.storage.wal.base import WALLocation
+from twistedkv.storage.wal.base import WALStorage
 
 
 class Capabilities(NamedTuple):
@@ -32,7 +32,7 @@ class Capabilities(NamedTuple):
     is_remote: Annotated[bool, Exposes.NOTHING] = False
 
     # Where the database stores the member's WAL, for --log-in-storage.
-    wal_location: Annotated[WALLocation | None, Exposes.NOTHING] = None
+    wal_location: Annotated[WALStorage | None, Exposes.NOTHING] = None
 
     # The rows and records of a large batch may be any sequence and mapping. A list or dict is freed in one long call.
     takes_lazy_batches: Annotated[bool, Exposes.RAW_VALUES] = False

@@ -261,14 +261,14 @@ class FromEtcdTests(SnapshotCase):
 
     def copied(self, backend: Backend, snapshot: Snapshot) -> Path:
         """Copy the state that came from etcd to a file, as ``etcdctl snapshot save`` does."""
-        copy = StateCopy(self.directory)
+        copy = StateCopy(self.directory, is_encrypted=False)
         copy.begin(backend, 0)
         while not copy.copy_some():
             backend.size()
         data = copy.read(copy.size_bytes)
         copy.close()
         self.assertEqual(copy.meta, snapshot.meta)
-        with closing(StateCopy(self.directory, for_member=True)) as sent:
+        with closing(StateCopy(self.directory, for_member=True, is_encrypted=False)) as sent:
             sent.begin(backend, 0)
         theirs, ours = decode(snapshot.data), decode(sent.v2_store)
         self.assertEqual(content(ours.store), content(theirs.store))

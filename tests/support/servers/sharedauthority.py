@@ -21,7 +21,7 @@ class SharedAuthorityMixin:
 
     def start(self, directory: Path) -> bytes:
         """Do what a process does when it starts with this directory. Returns its CA."""
-        with shared_authority(self.place.dialect(), directory):
+        with shared_authority(self.place.dialect(), directory, keyring=None):
             return ensure_certificates(directory).ca.certificate.read_bytes()
 
     def new_directory(self) -> Path:
@@ -53,7 +53,7 @@ class SharedAuthorityMixin:
         """Certificates from a CA whose key is elsewhere are used as they are, and not stored."""
         directory = self.new_directory()
         issue_certificates(directory, self.new_directory())
-        with shared_authority(self.place.dialect(), directory):
+        with shared_authority(self.place.dialect(), directory, keyring=None):
             pass
         self.place.execute("CREATE TABLE certificate_authority (name text)")  # fails if it exists
 

@@ -37,7 +37,7 @@ class WALTableCase:
 
     def setUp(self) -> None:
         self.place = self.new_place()
-        self.location = WALDatabase(self.place.dialect())
+        self.location = WALDatabase(self.place.dialect(), keyring=None)
         self.opened: list[WALTable] = []
         self.patch(walsession, "LOCK_WAIT_S", 0.01)
 
@@ -63,7 +63,7 @@ class WALTableCase:
     def crash(self) -> Recovered:
         """Open a copy of the log, which has another lock."""
         copy = self.new_place()
-        location = WALDatabase(copy.dialect())
+        location = WALDatabase(copy.dialect(), keyring=None)
         location.create(Recovered(b"replaced"))
         copy.execute("DELETE FROM raft_log")
         copy.execute(f"INSERT INTO raft_log SELECT * FROM {self.place.name}.raft_log")
@@ -253,7 +253,7 @@ class ServerLossMixin:
     def setUp(self) -> None:
         self.server = self.new_server()
         self.addCleanup(self.server.remove)
-        self.location = WALDatabase(self.server.dialect())
+        self.location = WALDatabase(self.server.dialect(), keyring=None)
         self.location.create(Recovered(b"meta"))
         self.wal, _ = self.location.open()
         self.addCleanup(self.wal.close)

@@ -148,7 +148,7 @@ class RestartTests(LifecycleCase):
         names = {"lock", "twistedkv.db", "twistedkv.db-lock", "twistedkv.db.url", "wal"}
         self.assertEqual({path.name for path in data.iterdir()}, names)
         self.assertEqual(rows_of(data / "twistedkv.db"), expected)
-        wal, recovered = WAL.open(data / "wal")
+        wal, recovered = WAL.open(data / "wal", keyring=None)
         wal.close()
         self.assertEqual(recovered.truncated_bytes, 0)
         self.assertEqual(recovered.entries[-1].index, number_in(data / "twistedkv.db", "applied_index"))

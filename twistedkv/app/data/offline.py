@@ -36,10 +36,11 @@ from twistedkv.server.snapshot.load import open_etcd_file
 from twistedkv.server.snapshot.restore import META_ORIGIN, Source, begin_anew, write_member
 from twistedkv.state.apply import META_APPLIED_INDEX
 from twistedkv.storage.backend import Backend, BackendError, Bucket
-from twistedkv.storage.encryption.database import EncryptedBackend, encrypted, with_keyring
+from twistedkv.storage.encryption.database import EncryptedBackend, encrypted
 from twistedkv.storage.encryption.scratch import open_content
 from twistedkv.storage.encryption.sources import keyring_of
 from twistedkv.storage.encryption.streams import AUTHORITY_FILES
+from twistedkv.storage.keyring import Keyring
 from twistedkv.storage.sql.backend import SQLBackend
 from twistedkv.storage.wal.base import WALLocation
 from twistedkv.storage.wal.directory import WALDirectory
@@ -158,7 +159,7 @@ def defragment(config: Config) -> None:
     location = location_in(open_backend(config.storage, config.storage_password_command))
     if not was_used and (location is None or not location.exists()):
         raise DataDirectoryError(f"{config.data_dir} is not a data directory of twistedkv")
-    with _database(config) as backend:
+    with _database(config, keyring_of(config)) as backend:
         elsewhere = former_storage(config.data_dir, config.storage)
         if elsewhere and META_APPLIED_INDEX not in backend.records(Bucket.META):
             raise BackendError(f"{without_password(config.storage)} is empty: this member's data is in {elsewhere}")
@@ -206,16 +207,16 @@ def _create_member(
     _check_no_other_wal(config, wal_path)
     digest.update(b"%x %d" % (founding.cluster_id, bump_revision))
     origin = b"%d %b" % (cluster.meta.index, digest.hexdigest().encode())  # see META_ORIGIN
+    keyring = keyring_of(config)
     with (
         kept_if_complete(config.data_dir, is_ours),
         kept_if_complete(wal_path.parent, lambda name: name in _names_of(wal_path)),
-        _database(config) as backend,
+        _database(config, keyring) as backend,
     ):
         meta = backend.records(Bucket.META)
         _check_no_other_member(config, meta, founding)
-        directory = WALDirectory(wal_path, Disk(), getattr(backend, "keyring", None))
+        directory = WALDirectory(wal_path, Disk(), keyring)
         location = choose_location(config, backend, directory)
-        with_keyring(location, directory.keyring)
         existing = find_wal(location, directory)
         if existing is not None:
             is_earlier_attempt = existing is location and meta.get(META_ORIGIN) == origin
@@ -291,9 +292,9 @@ def _names_of(wal_path: Path) -> tuple[str, str]:
 
 
 @contextmanager
-def _database(config: Config) -> Iterator[Backend]:
+def _database(config: Config, keyring: Keyring | None) -> Iterator[Backend]:
     """Open the database, with a lock on the data directory."""
-    backend = encrypted(open_backend(config.storage, config.storage_password_command), keyring_of(config))
+    backend = encrypted(open_backend(config.storage, config.storage_password_command), keyring)
     with locked(config.data_dir), closing(backend):
         backend.open()
         yield backend

@@ -29,7 +29,7 @@ from twistedkv.server.snapshot.load import load_state
 from twistedkv.state.apply import Loaded
 from twistedkv.storage.backend import Backend, BackendError, DamagedError
 from twistedkv.storage.capabilities import Capabilities
-from twistedkv.storage.encryption.database import encrypted, with_keyring
+from twistedkv.storage.encryption.database import encrypted
 from twistedkv.storage.encryption.sources import keyring_of
 from twistedkv.storage.wal.base import DurableWAL, WALLocation
 from twistedkv.storage.wal.files import Recovered
@@ -123,7 +123,6 @@ class StorageService(Service):
         directory = self._platform.wal_directory(config, keyring)
         with self._while_loading():
             location = await self.wal_worker.run(choose_location, config, backend, directory)
-            with_keyring(location, keyring)
             place = await self.wal_worker.run(find_wal, location, directory)
             if place is not None:
                 # Before the database, because this ends the session of a suspended process, which still locks it.
@@ -188,7 +187,7 @@ class StorageService(Service):
             recovered = await self.wal_worker.run(
                 force_alone, wal, recovered, loaded.membership, applied.index, me, urls
             )
-        self.contents = MemberStorage(me, cluster, backend, loaded, wal, recovered, identity.History)
+        self.contents = MemberStorage(me, cluster, backend, loaded, wal, recovered, keyring, identity.History)
 
     async def _load(self, backend: Backend, wal: Recovered | None) -> Loaded | None:
         """Open and load the database. A damaged one is replaced by an empty one, if ``wal`` belongs to it.

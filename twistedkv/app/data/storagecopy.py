@@ -18,7 +18,7 @@ from twistedkv.app.data.wal import location_in
 from twistedkv.state.apply import META_APPLIED_INDEX
 from twistedkv.storage.backend import Backend, BackendError, Bucket, TimedBackend
 from twistedkv.storage.copying import OnRow, copy_database, hash_database, is_empty
-from twistedkv.storage.encryption.database import needed_keys, with_keyring
+from twistedkv.storage.encryption.database import needed_keys
 from twistedkv.storage.keyring import Keyring
 from twistedkv.storage.sql.backend import SQLBackend
 from twistedkv.storage.wal.base import WALLocation
@@ -111,7 +111,9 @@ def _check_urls(source: str, target: str) -> None:
 
 def _database(storage: Storage, keyring: Keyring | None) -> _Database:
     backend = open_backend(storage.url, storage.password_command)
-    return _Database(without_password(storage.url), backend, with_keyring(location_in(backend), keyring))
+    offered = location_in(backend)
+    wal = None if offered is None else offered.with_keyring(keyring)
+    return _Database(without_password(storage.url), backend, wal)
 
 
 def _check_exists(backend: Backend) -> None:

@@ -14,7 +14,7 @@ from twistedkv.app.data.urls import open_backend, without_password
 from twistedkv.config.options import Config
 from twistedkv.storage.backend import Backend, BackendError
 from twistedkv.storage.capabilities import Capabilities
-from twistedkv.storage.wal.base import WALLocation
+from twistedkv.storage.wal.base import WALLocation, WALStorage
 from twistedkv.storage.wal.directory import WALDirectory
 from twistedkv.storage.wal.files import WAL
 
@@ -25,10 +25,10 @@ _log = Logger()
 
 
 def choose_location(config: Config, backend: Backend, directory: WALDirectory) -> WALLocation:
-    """Where the member has its WAL according to its options. Blocks.
+    """Where the member has its WAL according to its options. It has the keyring of ``directory``. Blocks.
 
     Raises:
-        BackendError: this database cannot store a WAL, or it has the WAL although the option is missing.
+        BackendError: this database cannot store or encrypt a WAL, or it has the WAL although the option is missing.
     """
     database = location_in(backend)
     if config.log_in_storage:
@@ -37,13 +37,13 @@ def choose_location(config: Config, backend: Backend, directory: WALDirectory) -
                 f"{without_password(config.storage)} cannot store the write-ahead log; leave out --log-in-storage, or "
                 "set --storage to a PostgreSQL, MySQL or MariaDB database"
             )
-        return database
+        return database.with_keyring(directory.keyring)
     if database is not None and database.exists():
         raise BackendError(f"the write-ahead log of this member is in {database}; add --log-in-storage")
     return directory
 
 
-def location_in(backend: Backend) -> WALLocation | None:
+def location_in(backend: Backend) -> WALStorage | None:
     """Where the backend's database stores a WAL; None if it cannot store one."""
     return Capabilities.of(backend).wal_location
 
@@ -78,12 +78,12 @@ def check_wal_was_moved(config: Config, database: LogDialect) -> None:
     """
     from twistedkv.storage.sql.log.table import WALDatabase  # slow to import, so only when needed
 
-    location = WALDatabase(database)
+    location = WALDatabase(database, keyring=None)
     if not WAL.exists(config.wal_directory) and location.is_missing():
         raise missing_wal(config, location)
 
 
-def missing_wal(config: Config, location: WALLocation) -> BackendError:
+def missing_wal(config: Config, location: WALStorage) -> BackendError:
     """The error for a database that holds data, but whose WAL is not where it belongs."""
     if config.log_in_storage:
         cure = "to move it there, start the member once with the --data-dir and --wal-dir that it had before"

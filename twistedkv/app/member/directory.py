@@ -58,7 +58,9 @@ class DataDirectoryService(Service):
         from twistedkv.app.data.wal import has_wal
 
         pool = reactor.getThreadPool()
-        if await deferToThreadPool(reactor, pool, has_wal, config, WALDirectory(config.wal_directory, Disk())):
+        if await deferToThreadPool(
+            reactor, pool, has_wal, config, WALDirectory(config.wal_directory, Disk(), keyring=None)
+        ):
             _log.info(_NOT_IMPORTING, source=source)
             return
         tenths = 0

@@ -39,7 +39,7 @@ class _Stored(NamedTuple):
 
 
 @contextmanager
-def shared_authority(database: LogDialect, directory: Path, keyring: Keyring | None = None) -> Iterator[None]:
+def shared_authority(database: LogDialect, directory: Path, keyring: Keyring | None) -> Iterator[None]:
     """Run the block with the CA from the database in ``directory``. If there is none, store the one that it creates.
 
     If several processes do this at the same time, the first one creates the CA. A CA whose key is not in the directory

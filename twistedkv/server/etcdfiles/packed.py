@@ -50,7 +50,7 @@ _MAX_LAYERS: Final = 4  # an archive can contain itself
 
 @contextmanager
 def unpacked(
-    file: IO[bytes], name: str, keyring: Keyring | None = None, authority: dict[str, str] | None = None
+    file: IO[bytes], name: str, keyring: Keyring | None, authority: dict[str, str] | None = None
 ) -> Iterator[Path]:
     """The path of the snapshot in ``file``, which may be a pipe. Blocks.
 

@@ -67,7 +67,7 @@ class StateCopy:
     """
 
     def __init__(
-        self, directory: Path, with_times: bool = True, for_member: bool = False, is_encrypted: bool = False
+        self, directory: Path, with_times: bool = True, for_member: bool = False, *, is_encrypted: bool
     ) -> None:
         self.size_bytes = 0  # of the complete file
         self.crc32c = 0  # of the complete file

@@ -45,7 +45,7 @@ class Content(NamedTuple):
 
 
 def check_database(
-    name: str, backend: Backend, faults: Faults, progress: OnRevision, keyring: Keyring | None = None
+    name: str, backend: Backend, faults: Faults, progress: OnRevision, keyring: Keyring | None
 ) -> Content | None:
     """Check everything that a member relies on. Changes nothing.
 

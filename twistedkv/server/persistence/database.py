@@ -55,10 +55,10 @@ class MemberDatabase:
     metrics: Metrics
     halt: Callable[[Failure], None]
     times: TimeRecorder
+    keyring: Keyring | None  # if data is encrypted at rest
 
     def __post_init__(self) -> None:
         self.is_remote = Capabilities.of(self.backend).is_remote
-        self.keyring: Keyring | None = getattr(self.backend, "keyring", None)  # if data is encrypted at rest
         self._store = self.applier.store
         self._v2 = self.applier.v2
         self._reported_rows = self._reported_bytes = 0  # part of the store's batch reported to the write-behind

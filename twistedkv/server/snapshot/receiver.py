@@ -46,7 +46,7 @@ class IncomingSnapshots:
     worker: StorageWorker
     examine: Callable[[Snapshot, Path, int | None], Steps[None]]
     metrics: Metrics
-    is_encrypted: bool = False
+    is_encrypted: bool
 
     def __post_init__(self) -> None:
         self._directory = self.data_dir / DIRECTORY

@@ -29,7 +29,7 @@ from twistedkv.storage.backend import (
     last_of,
     main_of,
 )
-from twistedkv.storage.capabilities import OPTIONAL, Capabilities, attribute_of
+from twistedkv.storage.capabilities import OPTIONAL, attribute_of
 from twistedkv.storage.columns import NODE
 from twistedkv.storage.copying import batches_of
 from twistedkv.storage.encryption.authority import reseal_authority
@@ -38,7 +38,6 @@ from twistedkv.storage.keyring import MARK, META_ENCRYPTION, OVERHEAD_BYTES, Key
 from twistedkv.storage.optional import Exposes
 from twistedkv.storage.paging import KeyColumns, Page, scan_page
 from twistedkv.storage.previous import PreviousRow
-from twistedkv.storage.wal.base import WALLocation
 
 PLAIN: Final = "plain"  # stands for unencrypted data in a list of key IDs
 STEP_ROWS: Final = 500  # per transaction of a change of the key
@@ -89,19 +88,6 @@ class _Write(NamedTuple):
 def encrypted(backend: Backend, keyring: Keyring | None) -> Backend:
     """Add encryption to a backend that is not open yet, if there is a keyring."""
     return backend if keyring is None else EncryptedBackend(backend, keyring)
-
-
-def with_keyring(location: WALLocation | None, keyring: Keyring | None) -> WALLocation | None:
-    """Make a location encrypt its WAL, and return it.
-
-    Raises:
-        BackendError: it belongs to a plugin that cannot.
-    """
-    if location is not None and keyring is not None:
-        if not location.can_encrypt:
-            raise BackendError(f"the write-ahead log in {location} cannot be encrypted; leave out --log-in-storage")
-        location.keyring = keyring
-    return location
 
 
 def needed_keys(meta: Mapping[bytes, bytes], keyring: Keyring | None) -> list[str]:
@@ -156,9 +142,6 @@ class EncryptedBackend:
         self._rewrite_end: int | None = None
         self._unfinished: _Write | None = None
         self._began_empty = False  # there were no rows when the database was opened, so all rows are encrypted
-        location = Capabilities.of(inner).wal_location
-        if location is not None and location.can_encrypt:
-            with_keyring(location, keyring)
         # Only declared names are passed on, so a new fast path of a backend cannot return ciphertext.
         # They are real attributes, because isinstance() with a protocol does not call __getattr__.
         for name, exposes in OPTIONAL.items():

@@ -68,7 +68,7 @@ from twistedkv.storage.sql.schema import (
 )
 from twistedkv.storage.sql.views.queries import update_views
 from twistedkv.storage.sql.writer import BatchWriter
-from twistedkv.storage.wal.base import WALLocation
+from twistedkv.storage.wal.base import WALStorage
 
 INDEX_EVERY_ROWS = 50_000  # maximum lag of key_revisions; catching up takes about 150 ms
 SCRUB_ROWS = 1_000  # per step of the scan; takes about 10 ms
@@ -82,7 +82,7 @@ class SQLBackend:
     database; see there for what its methods promise.
     """
 
-    def __init__(self, dialect: Dialect, wal_location: WALLocation | None = None) -> None:
+    def __init__(self, dialect: Dialect, wal_location: WALStorage | None = None) -> None:
         self.is_remote = dialect.is_remote
         self.takes_lazy_batches = True
         self.wal_location = wal_location

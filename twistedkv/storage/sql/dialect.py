@@ -171,7 +171,7 @@ class Dialect(ABC):
         """Check the integrity of the files, and the column types in ``tables``. Returns one line per problem."""
         return []
 
-    def read_wal(self, connection: Connection, name: str, keyring: Keyring | None = None) -> Recovered | None:
+    def read_wal(self, connection: Connection, name: str, keyring: Keyring | None) -> Recovered | None:
         """Read the member's WAL after :meth:`begin_reading`. Returns None if this type of database cannot store one.
 
         Raises:

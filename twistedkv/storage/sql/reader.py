@@ -71,7 +71,7 @@ class SQLReader:
             return sorted(metadata.tables.keys() - self._tables)
         return sorted({revisions.name, key_revisions.name, self._table_of(Bucket.META)} - self._tables)
 
-    def wal(self, keyring: Keyring | None = None) -> Recovered | None:
+    def wal(self, keyring: Keyring | None) -> Recovered | None:
         """The member's WAL, if it is in this database.
 
         Raises:

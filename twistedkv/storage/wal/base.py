@@ -13,6 +13,7 @@ from bisect import bisect_right
 from collections.abc import Sequence
 
 from twistedkv.raft.messages import Entry, HardState, SnapshotMeta
+from twistedkv.storage.backend import BackendError
 from twistedkv.storage.keyring import Keyring, key_id
 from twistedkv.storage.wal.format import RecordType, Recovered, WALError, encode_append, encode_snapshot, sealed_append
 
@@ -35,11 +36,11 @@ class WALFailedError(WALError):
     """A write failed and the stored state is unknown. The WAL must be reopened."""
 
 
-class WALLocation(ABC):
-    """Where a member stores its WAL. ``str()`` names it for messages. All calls block."""
+class WALStorage(ABC):
+    """A place that can store a WAL. ``str()`` names it for messages. All calls block.
 
-    can_encrypt = False  # whether it uses ``keyring``
-    keyring: Keyring | None = None
+    A backend offers one without knowing the member's keys. To read or write the WAL, call :meth:`with_keyring`.
+    """
 
     @abstractmethod
     def exists(self) -> bool:
@@ -48,6 +49,24 @@ class WALLocation(ABC):
         Raises:
             BackendError, OSError: the location cannot be read.
         """
+
+    @abstractmethod
+    def with_keyring(self, keyring: Keyring | None) -> WALLocation:
+        """This place for a member that encrypts with ``keyring``, or that does not encrypt.
+
+        Raises:
+            BackendError: there is a keyring, but this place cannot encrypt.
+        """
+
+
+class WALLocation(WALStorage):
+    """Where a member stores its WAL, with the keys that it encrypts the WAL with."""
+
+    def with_keyring(self, keyring: Keyring | None) -> WALLocation:
+        """By default, a location cannot encrypt."""
+        if keyring is not None:
+            raise BackendError(f"the write-ahead log in {self} cannot be encrypted; leave out --log-in-storage")
+        return self
 
     @abstractmethod
     def create(self, contents: Recovered) -> None:
@@ -78,7 +97,7 @@ class DurableWAL(ABC):
 
     is_remote = False  # whether a server has the WAL, so that another process could take it over while this one runs
 
-    def __init__(self, keyring: Keyring | None = None) -> None:
+    def __init__(self, keyring: Keyring | None = None) -> None:  # plugins for release 0.1.1 pass no keyring
         self._keyring = keyring
         self._metadata = b""
         self._key_ids: set[str] = set()  # see WALContents; without those of retired segments

@@ -19,11 +19,7 @@ _UNFINISHED: Final = ".new"
 class WALDirectory(WALLocation):
     """A WAL on the local disk. For ``skip_damaged_end``, see :meth:`WAL.open`."""
 
-    can_encrypt = True
-
-    def __init__(
-        self, path: Path, disk: Disk, keyring: Keyring | None = None, *, skip_damaged_end: bool = False
-    ) -> None:
+    def __init__(self, path: Path, disk: Disk, keyring: Keyring | None, *, skip_damaged_end: bool = False) -> None:
         self.keyring = keyring
         self.path = path
         self._disk = disk
@@ -31,6 +27,9 @@ class WALDirectory(WALLocation):
 
     def __str__(self) -> str:
         return str(self.path)
+
+    def with_keyring(self, keyring: Keyring | None) -> WALDirectory:
+        return WALDirectory(self.path, self._disk, keyring, skip_damaged_end=self._skip_damaged_end)
 
     def exists(self) -> bool:
         return WAL.exists(self.path)

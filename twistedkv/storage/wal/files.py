@@ -93,7 +93,7 @@ class WAL(DurableWAL):
         segment_bytes: int,
         disk: Disk,
         nonce: Callable[[], bytes],
-        keyring: Keyring | None = None,
+        keyring: Keyring | None,
     ) -> None:
         """Internal: use :meth:`create` or :meth:`open`."""
         super().__init__(keyring)
@@ -128,7 +128,7 @@ class WAL(DurableWAL):
         segment_bytes: int = SEGMENT_BYTES,
         disk: Disk | None = None,
         nonce: Callable[[], bytes] = lambda: os.urandom(8),
-        keyring: Keyring | None = None,
+        keyring: Keyring | None,
     ) -> WAL:
         """Create an empty WAL. It is durable on return.
 
@@ -163,7 +163,7 @@ class WAL(DurableWAL):
         disk: Disk | None = None,
         nonce: Callable[[], bytes] = lambda: os.urandom(8),
         skip_damaged_end: bool = False,
-        keyring: Keyring | None = None,
+        keyring: Keyring | None,
     ) -> tuple[WAL, Recovered]:
         """Open an existing WAL and return it with its contents, which are durable even if the last process did not
         sync.

@@ -217,7 +217,7 @@ def decode_snapshot(payload: bytes) -> SnapshotMeta:
 class WALContents:
     """Rebuilds the contents of a WAL from its records, in their order."""
 
-    def __init__(self, keyring: Keyring | None = None) -> None:
+    def __init__(self, keyring: Keyring | None) -> None:
         self.recovered = Recovered()
         self.key_ids: set[str] = set()  # of the appends; empty text for those without encryption
         self._keyring = keyring
@@ -336,7 +336,7 @@ class Recovery:
     whether a damaged last record is an error: see :attr:`SegmentEnd.is_damaged`.
     """
 
-    def __init__(self, keyring: Keyring | None = None) -> None:
+    def __init__(self, keyring: Keyring | None) -> None:
         self.contents = WALContents(keyring)
         self.ends: list[SegmentEnd] = []
 

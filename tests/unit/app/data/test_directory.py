@@ -106,7 +106,7 @@ class ForeignDataTests(_Case):
     def test_etcd_beside_our_own(self) -> None:
         """etcd's data next to our own is refused, too, even if our log is among its files."""
         self.put("twistedkv.db")
-        WAL.create(self.path / "member" / "wal" / "wal", b"", segment_bytes=4096).close()
+        WAL.create(self.path / "member" / "wal" / "wal", b"", segment_bytes=4096, keyring=None).close()
         self.start_twice()
         self.put("member/wal/0000000000000000-0000000000000000.wal", LOG)
         self.assertIn("an etcd member", self.refusal())
@@ -124,7 +124,7 @@ class ForeignDataTests(_Case):
         for number, name in enumerate(sorted(parts | {"incoming", "pki", "wal.new", "a/b/c"})):
             with self.subTest(name):
                 self.path = self.path.parent / str(number)
-                WAL.create(self.path / name / "wal", b"", segment_bytes=4096).close()
+                WAL.create(self.path / name / "wal", b"", segment_bytes=4096, keyring=None).close()
                 self.start_twice()
         self.path = self.path.parent / "linked"
         self.path.mkdir()

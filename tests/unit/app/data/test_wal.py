@@ -20,7 +20,7 @@ from twistedkv.storage.wal.format import Recovered
 
 class WALLocationTests(SynchronousTestCase):
     def setUp(self) -> None:
-        self.directory = WALDirectory(Path(self.mktemp()) / "wal", Disk())
+        self.directory = WALDirectory(Path(self.mktemp()) / "wal", Disk(), keyring=None)
 
     def choose(self, url: str, *, log_in_storage: bool = True) -> WALLocation:
         config = load_config({"storage": url, "log-in-storage": str(log_in_storage)}, {})
@@ -38,5 +38,5 @@ class WALLocationTests(SynchronousTestCase):
         self.directory.create(Recovered(b"member 1"))
         link = self.directory.path.parent / "link"
         link.symlink_to(self.directory.path.name)
-        WALDirectory(link, Disk()).delete()
+        WALDirectory(link, Disk(), keyring=None).delete()
         self.assertFalse(self.directory.exists())

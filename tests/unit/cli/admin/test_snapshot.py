@@ -94,7 +94,7 @@ class RestoreTests(FileCase):
         self.assertEqual((loaded.auth.enabled, loaded.auth.has_role("root", "root")), (True, True))
         self.assertEqual(sorted(each.name for each in loaded.membership.members.values()), ["m1", "m2"])
         self.assertEqual(loaded.cluster_version, "")
-        wal, recovered = WAL.open(self.data_dir / "wal")
+        wal, recovered = WAL.open(self.data_dir / "wal", keyring=None)
         wal.close()
         self.assertEqual((recovered.snapshot, recovered.entries), (loaded.applied_meta, []))
         self.assertEqual(
@@ -130,7 +130,7 @@ class RestoreTests(FileCase):
 
     def test_a_log_that_is_in_use(self) -> None:
         """A log of another member is refused and not changed."""
-        WAL.create(self.directory / "log" / "wal", b"", segment_bytes=4096).close()
+        WAL.create(self.directory / "log" / "wal", b"", segment_bytes=4096, keyring=None).close()
         self.assertIn("already has the write-ahead log", self.refusal("--wal-dir", str(self.directory / "log")))
         self.assertTrue(WAL.exists(self.directory / "log" / "wal"))
 
@@ -198,7 +198,7 @@ class RestoreTests(FileCase):
         """A repetition never replaces another restore, nor a member that has written to its log or database."""
         self.assertEqual(self.restore().exit_code, 0)
         self.assertIn("already has", self.refusal("--bump-revision", "1", "--mark-compacted"))
-        wal, _ = WAL.open(self.data_dir / "wal")
+        wal, _ = WAL.open(self.data_dir / "wal", keyring=None)
         wal.append(HardState(2, 0, 1), [])
         wal.close()
         self.assertIn("already has", self.refusal())

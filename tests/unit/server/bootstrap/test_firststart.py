@@ -293,10 +293,10 @@ class CreateLogTests(SynchronousTestCase):
         self.founding = new_cluster(parse_cluster("a=https://10.0.0.1:1,b=https://10.0.0.2:1"), "a", "t")
 
     def location(self, disk: Any = None) -> WALDirectory:
-        return WALDirectory(self.directory, disk or Disk())
+        return WALDirectory(self.directory, disk or Disk(), keyring=None)
 
     def open(self) -> tuple[Metadata, HardState, Any]:
-        wal, recovered = WAL.open(self.directory, segment_bytes=SEGMENT_BYTES)
+        wal, recovered = WAL.open(self.directory, segment_bytes=SEGMENT_BYTES, keyring=None)
         wal.close()
         return Metadata.FromString(recovered.metadata), recovered.hard_state, recovered.entries
 
@@ -336,12 +336,12 @@ class ForceAloneTests(SynchronousTestCase):
     def setUp(self) -> None:
         self.directory = Path(self.mktemp())
         self.history = log(*THREE, b"one", b"two")
-        wal = WAL.create(self.directory, b"meta", segment_bytes=SEGMENT_BYTES)
+        wal = WAL.create(self.directory, b"meta", segment_bytes=SEGMENT_BYTES, keyring=None)
         wal.append(HardState(2, 3, 4), self.history)
         wal.close()
 
     def force(self) -> Any:
-        wal, recovered = WAL.open(self.directory, segment_bytes=SEGMENT_BYTES)
+        wal, recovered = WAL.open(self.directory, segment_bytes=SEGMENT_BYTES, keyring=None)
         membership = Replay().apply(self.history[:3]).members
         try:
             return force_alone(wal, recovered, membership, 3, 1, urls(1))
@@ -354,19 +354,19 @@ class ForceAloneTests(SynchronousTestCase):
         self.assertEqual(forced.hard_state, HardState(2, 3, 7))
         self.assertEqual(forced.entries[:5], self.history)
         self.assertEqual(list(Replay().apply(forced.entries).members.members), [1])
-        wal, recovered = WAL.open(self.directory, segment_bytes=SEGMENT_BYTES)
+        wal, recovered = WAL.open(self.directory, segment_bytes=SEGMENT_BYTES, keyring=None)
         wal.close()
         self.assertEqual((recovered.hard_state, recovered.entries), (forced.hard_state, forced.entries))
         self.assertEqual(self.force(), recovered)
 
     def test_replaced_entry(self) -> None:
         """A replaced entry is also replaced on disk."""
-        wal, _ = WAL.open(self.directory, segment_bytes=SEGMENT_BYTES)
+        wal, _ = WAL.open(self.directory, segment_bytes=SEGMENT_BYTES, keyring=None)
         self.history += log(remove(1), b"three", first=6)
         wal.append(None, self.history[5:])
         wal.close()
         forced = self.force()
         self.assertEqual([entry.data for entry in forced.entries[3:7]], [b"one", b"two", b"", b"three"])
-        wal, recovered = WAL.open(self.directory, segment_bytes=SEGMENT_BYTES)
+        wal, recovered = WAL.open(self.directory, segment_bytes=SEGMENT_BYTES, keyring=None)
         wal.close()
         self.assertEqual(recovered.entries, forced.entries)

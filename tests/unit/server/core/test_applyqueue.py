@@ -117,6 +117,7 @@ class ApplyingTests(SynchronousTestCase):
             Metrics(),
             self.failures.append,
             TimeRecorder(self.clock.seconds),
+            keyring=None,
         )
         self.sweeper = Sweeper(self.store, self.database.run_after_flush, self.clock, -1, Metrics())
         self.apply_queue = ApplyQueue(

@@ -99,7 +99,7 @@ class SnapshotInstallerTests(SynchronousTestCase):
 
     def log(self) -> Recovered:
         """Read the log on disk after the member has stopped."""
-        wal, recovered = WAL.open(self.station.directory)
+        wal, recovered = WAL.open(self.station.directory, keyring=None)
         wal.close()
         return recovered
 
@@ -394,7 +394,7 @@ class FinishTests(SynchronousTestCase):
 
     def setUp(self) -> None:
         self.directory = Path(self.mktemp())
-        self.wal = WAL.create(self.directory, b"", segment_bytes=SEGMENT_BYTES, disk=FaultyDisk())
+        self.wal = WAL.create(self.directory, b"", segment_bytes=SEGMENT_BYTES, disk=FaultyDisk(), keyring=None)
         self.wal.append(HardState(3, 2, 2), [Entry(1, 1, b""), Entry(3, 2, b"")])
 
     def tearDown(self) -> None:
@@ -402,7 +402,7 @@ class FinishTests(SynchronousTestCase):
 
     def open(self) -> Recovered:
         self.wal.close()
-        self.wal, recovered = WAL.open(self.directory, segment_bytes=SEGMENT_BYTES, disk=FaultyDisk())
+        self.wal, recovered = WAL.open(self.directory, segment_bytes=SEGMENT_BYTES, disk=FaultyDisk(), keyring=None)
         return recovered
 
     def finish(self, installed: int, meta: Meta) -> bool:

@@ -262,7 +262,7 @@ class ConsistencyTests(SynchronousTestCase):
                 {(Bucket.META, b"revision"): b"21"} | {(Bucket.LEASES, key): leases[key] for key in leases},
             )
         )
-        copy = StateCopy(Path(os.curdir))
+        copy = StateCopy(Path(os.curdir), is_encrypted=False)
         self.addCleanup(copy.close)
         copy.begin(backend, 0)
         steps = 0
@@ -274,7 +274,7 @@ class ConsistencyTests(SynchronousTestCase):
 
     def test_the_file_is_deleted_on_the_storage_thread(self) -> None:
         """Deleting a large file takes long, so the reactor's thread does not do it."""
-        source, copy = Source(), StateCopy(Path(os.curdir))
+        source, copy = Source(), StateCopy(Path(os.curdir), is_encrypted=False)
         copy.discard(source)
         copy.read(1)
         source.worker.drain()

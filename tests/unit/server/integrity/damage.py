@@ -18,7 +18,7 @@ class FaultCase(SynchronousTestCase):
     def check(self, backend: SQLBackend) -> tuple[Content | None, Faults]:
         faults = Faults()
         self.progress: list[tuple[int, int]] = []
-        content = check_database("it", backend, faults, lambda *done: self.progress.append(done))
+        content = check_database("it", backend, faults, lambda *done: self.progress.append(done), keyring=None)
         return content, faults
 
 

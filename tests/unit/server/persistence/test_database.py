@@ -25,7 +25,7 @@ def writer_of(applier: Applier, backend: Backend, worker: InlineWorker, clock: C
     """Create a writer. An unexpected error fails the test."""
     times = TimeRecorder(clock.seconds)
     halt = Failure.raiseException
-    return MemberDatabase(applier, backend, worker, clock, Metrics(), halt, times)  # type: ignore[arg-type]
+    return MemberDatabase(applier, backend, worker, clock, Metrics(), halt, times, keyring=None)  # type: ignore[arg-type]
 
 
 def new_applier() -> Applier:

@@ -31,7 +31,7 @@ class WALCompactorTests(SynchronousTestCase):
         self.clock = Clock()
         self.directory = Path(self.mktemp())
         self.disk = FaultyDisk()
-        self.wal = WAL.create(self.directory, b"", segment_bytes=1 << 12, disk=self.disk)
+        self.wal = WAL.create(self.directory, b"", segment_bytes=1 << 12, disk=self.disk, keyring=None)
         self.addCleanup(self.wal.close)
         self.worker = HeldWorker()
         self.failures: list[object] = []
@@ -76,7 +76,7 @@ class WALCompactorTests(SynchronousTestCase):
     def reopen(self) -> Recovered:
         """Close the log on disk, and read it again."""
         self.wal.close()
-        self.wal, recovered = WAL.open(self.directory, segment_bytes=1 << 12, disk=self.disk)
+        self.wal, recovered = WAL.open(self.directory, segment_bytes=1 << 12, disk=self.disk, keyring=None)
         self.addCleanup(self.wal.close)
         return recovered
 

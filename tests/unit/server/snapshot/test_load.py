@@ -155,7 +155,7 @@ class DatabaseTests(SynchronousTestCase):
         for bucket in (Bucket.DIRECTORY, Bucket.DIRECTORY_EVENTS):
             dropped |= {(bucket, key): None for key in self.member.backend.records(bucket)}
         self.member.backend.write(Batch(records={**dropped, (Bucket.CLUSTER, CLUSTER_VERSION): b"3.5.0"}))
-        copy = StateCopy(Path(), for_member=True)
+        copy = StateCopy(Path(), for_member=True, is_encrypted=False)
         copy.begin(self.member.backend, 0)
         copy.close()
         loaded = load_state(self.member.backend, CONFIG)
@@ -175,7 +175,7 @@ class DatabaseTests(SynchronousTestCase):
         self.member.backend.write(Batch(records={(Bucket.DIRECTORY, b"/1/k"): b"\xff"}))
         text = "the database is damaged: the record b'/1/k' of the v2 store is too short"
         self.assertEqual(str(self.assertRaises(BackendError, load_state, self.member.backend, CONFIG)), text)
-        copy = StateCopy(Path())
+        copy = StateCopy(Path(), is_encrypted=False)
         self.addCleanup(copy.close)
         self.assertEqual(str(self.assertRaises(BackendError, copy.begin, self.member.backend, 0)), text)
 

@@ -31,6 +31,7 @@ class IncomingTests(SynchronousTestCase):
             self.worker,  # type: ignore[arg-type]
             self.examine,
             Metrics(),
+            is_encrypted=False,
         )
         self.incoming.start()
 

@@ -152,7 +152,7 @@ class EncryptedTests(SynchronousTestCase):
         self.assertIn(keyring(OLD).current, str(self.assertRaises(MissingKeyError, self.open, NEW)))
         self.assertIn(keyring(NEW).current, str(self.assertRaises(MissingKeyError, self.open, OLD)))
         self.assertRaises(MissingKeyError, load_state, self.open(), load_config({}, {}))
-        self.assertRaises(MissingKeyError, check_database, "db", open_backend(self.url), Faults(), print)
+        self.assertRaises(MissingKeyError, check_database, "db", open_backend(self.url), Faults(), print, keyring=None)
 
     def test_earlier_releases(self) -> None:
         """They find a feature level that they refuse."""

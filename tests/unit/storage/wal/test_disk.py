@@ -30,10 +30,10 @@ class UnsafeDiskTests(SynchronousTestCase):
     def test_entries_are_written(self) -> None:
         """Entries are written, only without waiting for the disk: reopening the log finds all of them."""
         directory = Path(self.mktemp())
-        wal = WAL.create(directory, b"me", segment_bytes=SMALL, disk=UnsafeDisk())
+        wal = WAL.create(directory, b"me", segment_bytes=SMALL, disk=UnsafeDisk(), keyring=None)
         wal.append(HardState(1, 1, 1), entries(1, 3))
         wal.close()
-        wal, recovered = WAL.open(directory)
+        wal, recovered = WAL.open(directory, keyring=None)
         self.addCleanup(wal.close)
         self.assertEqual(recovered.entries, entries(1, 3))
 
@@ -68,7 +68,7 @@ class UnwrittenSpaceTests(WALCase):
         with path.open("r+b") as file:
             file.seek(800_000)
             file.write(data[SEGMENT_HEADER.size :])
-        self.assertRaises(WALDamagedError, WAL.open, self.directory)
+        self.assertRaises(WALDamagedError, WAL.open, self.directory, keyring=None)
 
 
 class FaultTests(WALCase):
@@ -130,9 +130,9 @@ class FaultTests(WALCase):
         """If there is no space for a new log, nothing is left behind, and it can be created later."""
         disk = FaultyDisk()
         disk.fail("allocate", errno.ENOSPC)
-        self.assertRaises(DiskFullError, WAL.create, self.directory, b"", disk=disk)
+        self.assertRaises(DiskFullError, WAL.create, self.directory, b"", disk=disk, keyring=None)
         self.assertFalse(WAL.exists(self.directory))
-        WAL.create(self.directory, b"", disk=disk).close()
+        WAL.create(self.directory, b"", disk=disk, keyring=None).close()
 
     def test_failed_sync_is_final(self) -> None:
         """After a failed fdatasync the log rejects all calls, because a second attempt would prove nothing."""

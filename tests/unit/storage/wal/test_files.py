@@ -39,12 +39,12 @@ class CreationTests(WALCase):
         wal = self.create()
         wal.append(None, entries(1, 1))
         wal.close()
-        self.assertRaises(FileExistsError, WAL.create, self.directory, b"other")
+        self.assertRaises(FileExistsError, WAL.create, self.directory, b"other", keyring=None)
         self.assertEqual(self.open()[1].entries, entries(1, 1))
 
     def test_missing_log_is_not_opened(self) -> None:
         """Opening a missing log fails, and does not create the directory."""
-        self.assertRaises(FileNotFoundError, WAL.open, self.directory)
+        self.assertRaises(FileNotFoundError, WAL.open, self.directory, keyring=None)
         self.assertFalse(self.directory.exists())
 
     def test_directory_is_private(self) -> None:
@@ -121,7 +121,7 @@ class SegmentTests(WALCase):
         self.directory.mkdir(parents=True)
         (self.directory / "0000000000000000-0000000000000001.wal.tmp").write_bytes(b"tk")
         self.assertFalse(WAL.exists(self.directory))
-        WAL.create(self.directory, b"meta").close()
+        WAL.create(self.directory, b"meta", keyring=None).close()
         self.assertEqual(len(self.files()), 1)
 
 
@@ -143,10 +143,11 @@ class DamageTests(WALCase):
 
     def recover(self, content: bytes) -> Recovered:
         self.files()[0].write_bytes(content)
-        wal, recovered = WAL.open(self.directory, segment_bytes=1024, disk=UnsafeDisk())  # syncs only take time here
+        # Syncs only take time here.
+        wal, recovered = WAL.open(self.directory, segment_bytes=1024, disk=UnsafeDisk(), keyring=None)
         wal.append(HardState(1, 1, 0), entries(wal.last_index + 1, 1))  # the log can be continued
         wal.close()
-        again = WAL.open(self.directory, segment_bytes=1024, disk=UnsafeDisk())
+        again = WAL.open(self.directory, segment_bytes=1024, disk=UnsafeDisk(), keyring=None)
         again[0].close()
         self.assertEqual(again[1].entries[:-1], recovered.entries)
         self.assertEqual(again[1].truncated_bytes, 0)
@@ -265,7 +266,7 @@ class DamageTests(WALCase):
         fill(self.create(), 1, 30)
         self.opened[-1].close()
         self.files()[2].unlink()
-        error = self.assertRaises(WALDamagedError, WAL.open, self.directory)
+        error = self.assertRaises(WALDamagedError, WAL.open, self.directory, keyring=None)
         self.assertIn("segment 0000000000000002 is missing", str(error))
 
     def test_missing_first_segments_are_found(self) -> None:
@@ -273,7 +274,7 @@ class DamageTests(WALCase):
         fill(self.create(), 1, 30)
         self.opened[-1].close()
         self.files()[0].unlink()
-        error = self.assertRaises(WALDamagedError, WAL.open, self.directory)
+        error = self.assertRaises(WALDamagedError, WAL.open, self.directory, keyring=None)
         self.assertIn("needs entries from 1 on", str(error))
 
     def test_damage_in_an_earlier_segment_is_no_torn_tail(self) -> None:
@@ -285,7 +286,7 @@ class DamageTests(WALCase):
         used = len(content.rstrip(b"\0"))
         for bad in (content[: used - 20], content[: used - 20] + bytes(SMALL - used + 20)):
             first.write_bytes(bad)
-            error = self.assertRaises(WALDamagedError, WAL.open, self.directory)
+            error = self.assertRaises(WALDamagedError, WAL.open, self.directory, keyring=None)
             self.assertIn(first.name, str(error))
 
     def test_exchanged_segments_are_found(self) -> None:
@@ -295,7 +296,7 @@ class DamageTests(WALCase):
         one, two = self.files()[1:3]
         content = one.read_bytes()
         two.write_bytes(content)
-        error = self.assertRaises(WALDamagedError, WAL.open, self.directory)
+        error = self.assertRaises(WALDamagedError, WAL.open, self.directory, keyring=None)
         self.assertIn(", renamed", str(error))
 
     @examples(40)
@@ -305,7 +306,7 @@ class DamageTests(WALCase):
         content, _ = self.write_log()
         self.files()[0].write_bytes(content[:where] + garbage + content[where + len(garbage) :])
         try:
-            wal, recovered = WAL.open(self.directory)
+            wal, recovered = WAL.open(self.directory, keyring=None)
         except (WALDamagedError, DamagedEndError):
             return
         wal.close()

@@ -122,7 +122,7 @@ class LogDialect(Dialect):
             yield from map(WALRow._make, rows)
             last = rows[-1].number
 
-    def read_wal(self, connection: Connection, name: str, keyring: Keyring | None = None) -> Recovered | None:
+    def read_wal(self, connection: Connection, name: str, keyring: Keyring | None) -> Recovered | None:
         if not self.has_wal(connection):
             return None
         contents = WALContents(keyring)

@@ -66,13 +66,15 @@ class _Segment:
 class WALDatabase(WALLocation):
     """A WAL in a database."""
 
-    can_encrypt = True
-
-    def __init__(self, database: LogDialect) -> None:
+    def __init__(self, database: LogDialect, keyring: Keyring | None) -> None:
         self.database = database
+        self._keyring = keyring
 
     def __str__(self) -> str:
         return f"{self.database.display_url}, table raft_log"
+
+    def with_keyring(self, keyring: Keyring | None) -> WALDatabase:
+        return WALDatabase(self.database, keyring)
 
     def exists(self) -> bool:
         with self._connect() as connection:
@@ -107,14 +109,14 @@ class WALDatabase(WALLocation):
                 if self.database.has_wal(connection):
                     raise FileExistsError(f"{self} already contains a Raft log")
                 self.database.create_tables(connection, [raft_log_owner, raft_log])
-                _insert(connection, _first_rows(contents, self.keyring))
+                _insert(connection, _first_rows(contents, self._keyring))
         except SQLAlchemyError as error:
             raise self.database.failure(error) from error
         finally:
             session.close()
 
     def open(self) -> tuple[WALTable, Recovered]:
-        wal = WALTable(WALSession(self.database), str(self), self.keyring)
+        wal = WALTable(WALSession(self.database), str(self), self._keyring)
         try:
             return wal, wal.recover()
         except SQLAlchemyError as error:
@@ -130,7 +132,7 @@ class WALTable(DurableWAL):
 
     is_remote = True
 
-    def __init__(self, session: WALSession, name: str, keyring: Keyring | None = None) -> None:
+    def __init__(self, session: WALSession, name: str, keyring: Keyring | None) -> None:
         super().__init__(keyring)
         self._session = session
         self._name = name
