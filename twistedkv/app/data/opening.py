@@ -31,7 +31,7 @@ from twistedkv.server.snapshot.load import load_state
 from twistedkv.state.apply import Loaded
 from twistedkv.storage.backend import Backend
 from twistedkv.storage.capabilities import Capabilities
-from twistedkv.storage.encryption.database import encrypted, with_keyring
+from twistedkv.storage.encryption.database import encrypted
 from twistedkv.storage.encryption.sources import keyring_of
 from twistedkv.storage.keyring import Keyring
 from twistedkv.storage.wal.base import DurableWAL, WALLocation
@@ -130,7 +130,6 @@ class StorageService(Service):
         _warn_if_unsafe(config)
         directory = self._platform.wal_directory(config, keyring)
         location = await self.wal_worker.run(choose_location, config, backend, directory)
-        with_keyring(location, keyring)
         place = await self.wal_worker.run(find_wal, location, directory)
         if place is None:
             loaded = await self._load(backend)
@@ -149,7 +148,7 @@ class StorageService(Service):
         recovered = await self._adapt_wal(loaded, log)
         identity = Metadata.FromString(recovered.metadata)
         self.contents = MemberStorage(
-            identity.NodeID, identity.ClusterID, backend, loaded, log.wal, recovered, identity.History
+            identity.NodeID, identity.ClusterID, backend, loaded, log.wal, recovered, keyring, identity.History
         )
 
     async def _open_wal(self, place: WALLocation) -> _OpenWAL:

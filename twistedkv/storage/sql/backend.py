@@ -9,12 +9,11 @@ the tables has to be checked first: see :meth:`SQLBackend._connect`.
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
-from functools import cache, cached_property, partial
-from itertools import chain, starmap
-from operator import attrgetter, itemgetter
+from functools import partial
+from itertools import starmap
+from operator import attrgetter
 from typing import Any
 
 from sqlalchemy import (
@@ -23,11 +22,9 @@ from sqlalchemy import (
     Engine,
     LargeBinary,
     Select,
-    Table,
     bindparam,
     delete,
     func,
-    insert,
     inspect,
     make_url,
     select,
@@ -49,29 +46,18 @@ from twistedkv.storage.backend import (
     last_of,
     main_of,
 )
-from twistedkv.storage.checksums import record_checksum, verify_row, with_checksums
-from twistedkv.storage.columns import FIELDS
+from twistedkv.storage.checksums import verify_row
 from twistedkv.storage.mvcc.fetching import compacted_in
 from twistedkv.storage.paging import PAGE_BYTES, KeyColumns, Page, Visit
 from twistedkv.storage.previous import PreviousRow
-from twistedkv.storage.sql.checks.records import SUMS, read_records, read_sums, sum_of, sums_record
+from twistedkv.storage.sql.checks.records import read_records
 from twistedkv.storage.sql.checks.rows import Gaps, add_checksums, check_entries, check_exist, check_previous, unchecked
 from twistedkv.storage.sql.checks.tables import recreate_tables
 from twistedkv.storage.sql.commits import MARK, Commits, DatabaseChangedError
-from twistedkv.storage.sql.compaction import Compaction
-from twistedkv.storage.sql.dialect import NO_LIMIT, Dialect, SeekingDialect, disconnect
-from twistedkv.storage.sql.longkeys import restore, shorten
-from twistedkv.storage.sql.pages import KeyPages
-from twistedkv.storage.sql.plain import (
-    PlainCompaction,
-    PlainKeyPages,
-    PlainPreviousRows,
-    PlainRevisionTimes,
-    PlainRowPages,
-)
-from twistedkv.storage.sql.previous import PreviousRows
+from twistedkv.storage.sql.dialect import NO_LIMIT, Dialect, disconnect
+from twistedkv.storage.sql.longkeys import restore
+from twistedkv.storage.sql.queries.sets import queries_of
 from twistedkv.storage.sql.reader import SQLReader
-from twistedkv.storage.sql.rows import RowPages
 from twistedkv.storage.sql.schema import (
     STATE,
     authority,
@@ -80,18 +66,12 @@ from twistedkv.storage.sql.schema import (
     index_rows,
     key_revisions,
     raft_log,
-    revision_times,
     revisions,
 )
-from twistedkv.storage.sql.times import RevisionTimes
 from twistedkv.storage.sql.views.queries import update_views
-from twistedkv.storage.wal.base import WALLocation
+from twistedkv.storage.sql.writer import BatchWriter
+from twistedkv.storage.wal.base import WALStorage
 
-# Rows or records per statement, largest first. The driver releases the interpreter lock for each statement, which costs
-# more than a row while the reactor is busy. 120 rows are 960 parameters; SQLite before 3.32 allowed 999.
-ROWS_PER_STATEMENT = (120, 32, 8, 1)
-STATEMENT_BYTES = 4 << 20  # of keys and values, unless there is one row; the driver copies them in one go
-SORTED_RECORDS = 10_000  # at a time, which holds the interpreter lock for about 3 ms
 INDEX_EVERY_ROWS = 50_000  # maximum lag of key_revisions; catching up takes about 150 ms
 SCRUB_ROWS = 1_000  # per step of the scan; takes about 10 ms
 QUICK_CHECK_ROWS = 20_000  # takes about 40 ms
@@ -104,7 +84,7 @@ class SQLBackend:
     database; see there for what its methods promise.
     """
 
-    def __init__(self, dialect: Dialect, wal_location: WALLocation | None = None) -> None:
+    def __init__(self, dialect: Dialect, wal_location: WALStorage | None = None) -> None:
         self.is_remote = dialect.is_remote
         self.takes_lazy_batches = True
         self.wal_location = wal_location
@@ -113,14 +93,13 @@ class SQLBackend:
         self.recreate_tables = partial(recreate_tables, dialect) if dialect.is_remote else None
         self._dialect = dialect
         self._gaps = Gaps(lambda: self.records(Bucket.META))
-        self._seeking = dialect if isinstance(dialect, SeekingDialect) else None
-        self._times = RevisionTimes() if self._seeking else PlainRevisionTimes()
+        self._queries = queries_of(dialect)
+        self._writer = BatchWriter(dialect)
         self._index_rows = index_rows(dialect)
         self._engine: Engine | None = None
         self._connection: Connection | None = None
         self._is_new = True  # no compaction step has run on this connection yet; see compact()
         self._commits: Commits | None = None  # if a server has the database
-        self._text = cache(self._compile)
         self._newest = 0  # the last revision written
         self._indexed = 0  # key_revisions is complete up to this revision
         self._unindexed_rows = 0  # number of rows after it
@@ -182,7 +161,7 @@ class SQLBackend:
                 return
             due = self._unindexed_rows + len(rows) >= INDEX_EVERY_ROWS
             with self._transaction(connection, batch):
-                self._write_batch(connection, batch)
+                self._writer.write(connection, batch)
                 if due:
                     connection.execute(self._index_rows, {"after": self._indexed, "last": _LAST})
         self._newest = rows[-1].revision if rows else self._newest
@@ -202,7 +181,7 @@ class SQLBackend:
                 if self._commits is not None:
                     self._commits.emptied(connection)
                 for batch in batches:
-                    self._write_batch(connection, batch)
+                    self._writer.write(connection, batch)
                     newest = batch.rows[-1].revision if batch.rows else newest
                 connection.execute(self._index_rows, {"after": 0, "last": _LAST})
             if self._commits is not None:
@@ -223,8 +202,8 @@ class SQLBackend:
 
     def scan_page(self, first: int, last: int, limit: int, limit_bytes: int) -> Page:
         with self._connected() as connection:
-            page = self._rows.scan(connection, first, last, limit, limit_bytes)
-        self._gaps.check(first, [row[0] for row in page.rows], 0 if page.more else min(last, self._newest))
+            page = self._queries.rows.scan(connection, first, last, limit, limit_bytes)
+        self._gaps.check(first, [row.revision for row in page.rows], 0 if page.more else min(last, self._newest))
         return page
 
     def visit_rows(self, first: int, last: int, visit: Visit) -> bool:
@@ -257,26 +236,30 @@ class SQLBackend:
 
     def rows_page(self, revisions: Sequence[int], limit_bytes: int) -> Page:
         with self._connected() as connection:
-            return self._rows.rows(connection, revisions, limit_bytes)
+            return self._queries.rows.rows(connection, revisions, limit_bytes)
 
     def range_at(self, key: bytes, range_end: bytes | None, last: int) -> list[RevisionRow]:
         with self._connected() as connection:
             self._catch_up(connection, last)
             if range_end is None:
-                return self._rows.key_at(connection, key, last)
+                return self._queries.rows.key_at(connection, key, last)
+            live = self._queries.keys.columns(connection, key, range_end, last, 0)
             found: list[RevisionRow] = []
-            for some in in_slices(self._key_pages.columns(connection, key, range_end, last, 0).revisions, SLICE.items):
-                found += sorted(self._rows.rows(connection, some, NO_LIMIT).rows, key=attrgetter("key"))
+            for some in in_slices(live.revisions, SLICE.items):
+                found += sorted(self._queries.rows.rows(connection, some, NO_LIMIT).rows, key=attrgetter("key"))
             return found
 
     def keys_at(self, key: bytes, range_end: bytes | None, last: int, limit: int) -> list[RevisionRow]:
         entries = zip(*self.columns_at(key, range_end, last, limit), strict=True)
-        return [RevisionRow(*entry[:-1], b"", False) for entry in entries]  # type: ignore[call-arg]
+        return [
+            RevisionRow(revision, name, created, version, lease, b"", False)
+            for revision, name, created, version, lease, _ in entries
+        ]
 
     def columns_at(self, key: bytes, range_end: bytes | None, last: int, limit: int) -> KeyColumns:
         with self._connected() as connection:
             self._catch_up(connection, last)
-            return self._key_pages.columns(connection, key, range_end, last, limit)
+            return self._queries.keys.columns(connection, key, range_end, last, limit)
 
     def last_indexed(self) -> int:
         with self._connected():
@@ -285,7 +268,7 @@ class SQLBackend:
     def count_at(self, key: bytes, range_end: bytes | None, last: int) -> int:
         with self._connected() as connection:
             self._catch_up(connection, last)
-            return self._key_pages.count(connection, key, range_end, last)
+            return self._queries.keys.count(connection, key, range_end, last)
 
     def surviving(self, first: int, last: int, compacted: int, limit: int) -> list[RevisionRow]:
         return self.surviving_page(first, last, compacted, limit, NO_LIMIT).rows
@@ -296,7 +279,7 @@ class SQLBackend:
             return self.scan_page(first, last, limit, limit_bytes)
         with self._connected() as connection:
             self._catch_up(connection, last)
-            return self._rows.surviving(connection, first, last, bound, limit, limit_bytes)
+            return self._queries.rows.surviving(connection, first, last, bound, limit, limit_bytes)
 
     def compact(self, compacted: int, after: int, limit: int) -> tuple[int, int]:
         bound = last_of(compacted)
@@ -305,33 +288,33 @@ class SQLBackend:
             if self._is_new:  # the server may have lost the deletions up to ``after``, so begin again
                 after, self._is_new = 0, False
             with self._transaction(connection):
-                deleted, stop = self._compaction.step(connection, bound, after, limit)
+                deleted, stop = self._queries.compaction.step(connection, bound, after, limit)
                 if stop:
-                    self._times.drop_unused(connection, main_of(after), main_of(stop))
+                    self._queries.times.drop_unused(connection, main_of(after), main_of(stop))
                 return deleted, stop
 
     def previous_rows(self, revisions: Sequence[int]) -> dict[int, PreviousRow]:
         with self._connected() as connection:
             self._catch_up(connection, max(revisions, default=0))
-            found = self._previous.find(connection, revisions)
+            found = self._queries.previous.find(connection, revisions)
             check_previous(self._dialect, connection, revisions, found, lambda: compacted_in(self))
             return found
 
     def last_time(self) -> RevisionTime | None:
         with self._connected() as connection:
-            return self._times.last(connection)
+            return self._queries.times.last(connection)
 
     def times(self, revisions: Sequence[int]) -> list[int]:
         with self._connected() as connection:
-            return self._times.seconds(connection, revisions)
+            return self._queries.times.seconds(connection, revisions)
 
     def first_after(self, seconds: Sequence[int]) -> list[int]:
         with self._connected() as connection:
-            return self._times.first_after(connection, seconds)
+            return self._queries.times.first_after(connection, seconds)
 
     def scan_times(self, first: int, last: int, limit: int) -> list[RevisionTime]:
         with self._connected() as connection:
-            return self._times.scan(connection, first, last, limit)
+            return self._queries.times.scan(connection, first, last, limit)
 
     def size(self) -> Size:
         with self._connected() as connection:
@@ -343,16 +326,15 @@ class SQLBackend:
 
     @property
     def newest(self) -> int:
-        """The packed revision of the last row."""
+        """See :class:`~twistedkv.storage.encryption.database.Rewritable`, also for the next two methods."""
         return self._newest
 
     def overwrite(self, batch: Batch) -> None:
-        """Write records, and rows that exist already, in one transaction. If a server loses it, it is not repeated."""
         entry, dialect = key_revisions.c, self._dialect
         is_chosen = revisions.c.revision.in_([row.revision for row in batch.rows])
         with self._connected() as connection, self._transaction(connection):
             connection.execute(delete(revisions).where(is_chosen))
-            self._write_batch(connection, batch)
+            self._writer.write(connection, batch)
             indexed = [{"name": row.key, "at": row.revision} for row in batch.rows if row.revision <= self._indexed]
             if indexed:
                 same = dialect.equal(entry.key, bindparam("name", type_=LargeBinary))
@@ -360,12 +342,12 @@ class SQLBackend:
                 connection.execute(index_rows(dialect, is_chosen), {"after": 0, "last": self._indexed})
 
     def erase(self, convert: Callable[[bytes], bytes]) -> bool:
-        """Convert the stored key of the CA, if there is one, and take a step of :meth:`Dialect.erase`."""
         with self._connected() as connection:
             with self._transaction(connection):
                 tables = [each.name for each in (raft_log, authority) if inspect(connection).has_table(each.name)]
                 stored = connection.scalar(select(authority.c.key)) if authority.name in tables else None
-                if stored is not None and (converted := convert(stored)) != stored:
+                converted = None if stored is None else convert(stored)
+                if converted != stored:
                     connection.execute(update(authority).where(authority.c.key == stored).values(key=converted))
             return self._dialect.erase(connection, tables)
 
@@ -382,22 +364,40 @@ class SQLBackend:
 
         Other calls may run between the steps. Rows that are written meanwhile are left to the next pass.
         """
+        yield from self._scrub_records()
+        yield from self._scrub_rows()
+        yield from self._scrub_entries()
+
+    def _scrub_records(self) -> Iterator[None]:
         for bucket, table in buckets.items():
-            self.records(bucket)
+            self.records(bucket)  # verifies them
             old = select(*table.c["key", "value"]).where(table.c.checksum.is_(None), table.c.key != MARK)
             while self._renew(bucket, old.limit(SCRUB_ROWS)):
                 yield
+
+    def _scrub_rows(self) -> Iterator[None]:
+        """Verify each row, and that it has its entry."""
         first, end = 0, self._newest
-        while rows := self.scan_page(first, end, SCRUB_ROWS, PAGE_BYTES).rows:
+        while True:
+            rows = self.scan_page(first, end, SCRUB_ROWS, PAGE_BYTES).rows
+            if not rows:
+                return
             with self._connected() as connection:
                 check_entries(self._dialect, connection, first, min(rows[-1].revision, self._indexed))
-                if old_rows := unchecked(connection, rows):
+                old_rows = unchecked(connection, rows)
+                if old_rows:
                     with self._transaction(connection):
                         add_checksums(self._dialect, connection, old_rows)
             first = rows[-1].revision + 1
             yield
+
+    def _scrub_entries(self) -> Iterator[None]:
+        """Verify the entry of each live key, and that it has its row."""
         key = b"\0"
-        while (live := self.columns_at(key, FROM_KEY, self._indexed, SCRUB_ROWS)).keys:
+        while True:
+            live = self.columns_at(key, FROM_KEY, self._indexed, SCRUB_ROWS)
+            if not live.keys:
+                return
             with self._connected() as connection:
                 check_exist(connection, live.revisions)
             key = live.keys[-1] + b"\0"
@@ -410,97 +410,15 @@ class SQLBackend:
             if found:
                 with self._transaction(connection):
                     records = {(bucket, key): value for key, value in starmap(restore, found)}
-                    self._write_batch(connection, Batch(records={**records}))
+                    self._writer.write(connection, Batch(records={**records}))
         return bool(found)
-
-    # Building all queries would take 20 ms, and most commands need few of them.
-    @cached_property
-    def _rows(self) -> RowPages | PlainRowPages:
-        return RowPages(self._seeking) if self._seeking else PlainRowPages(self._dialect)
-
-    @cached_property
-    def _previous(self) -> PreviousRows | PlainPreviousRows:
-        return PreviousRows(self._seeking) if self._seeking else PlainPreviousRows(self._dialect)
-
-    @cached_property
-    def _key_pages(self) -> KeyPages | PlainKeyPages:
-        return KeyPages(self._seeking) if self._seeking else PlainKeyPages(self._dialect)
-
-    @cached_property
-    def _compaction(self) -> Compaction | PlainCompaction:
-        return Compaction(self._seeking) if self._seeking else PlainCompaction(self._dialect)
-
-    def _compile(self, table: Table, deletes: bool, count: int) -> str:
-        """The SQL text to write ``count`` rows or records, or to delete ``count`` records by their keys."""
-        if deletes:
-            wanted = [bindparam(f"key_{number}", type_=LargeBinary) for number in range(count)]
-            return str(delete(table).where(table.c.key.in_(wanted)).compile(self._engine))
-        one_row = str(insert(table).values([dict.fromkeys(table.c.keys())]).compile(self._engine))
-        start, values, row = one_row.partition(" VALUES ")
-        text = start + values + ", ".join([row] * count)  # Core would take 15 ms for 128 rows
-        if table in (revisions, revision_times):
-            return text
-        return f"{text} {self._dialect.or_replace(table.c.keys()[1:])}"
 
     def _find_ends(self, connection: Connection) -> None:
         self._newest = connection.execute(select(func.max(revisions.c.revision))).scalar() or 0
         # Compaction may have deleted the last indexed rows, so this may be too low; but no row after it is indexed.
-        self._indexed = connection.execute(newest_indexed(self._dialect)).scalar() or 0
+        self._indexed = connection.execute(self._queries.newest_indexed).scalar() or 0
         behind = select(func.count()).where(revisions.c.revision > self._indexed)
         self._unindexed_rows = connection.execute(behind).scalar_one()
-
-    def _write_batch(self, connection: Connection, batch: Batch) -> None:
-        if not self._dialect.bulk_insert(connection, batch.rows):
-            self._execute(connection, revisions, False, batch.rows)
-        records: dict[tuple[Bucket, bool], list[tuple[bytes, ...]]] = {}  # by bucket, and whether they are deleted
-        for (bucket, key), value in batch.records.items():
-            if len(key) > self._dialect.max_key_bytes:
-                # Earlier releases stored a long key as it is if it could be compressed.
-                records.setdefault((bucket, True), []).append((key,))
-                key, value = shorten(key, value)
-            parameters = (key,) if value is None else (key, value)
-            records.setdefault((bucket, value is None), []).append(parameters)
-        sums = read_sums(self._dialect, connection) if records else Counter()
-        for (bucket, deletes), changed in records.items():
-            table = buckets[bucket]
-            sums[bucket.value] -= sum_of(connection, bucket, [record[0] for record in changed])
-            if not deletes and not self._dialect.or_replace(["value"]):
-                self._execute(connection, buckets[bucket], True, [record[:1] for record in changed])
-            fields = None if deletes else FIELDS.get(bucket)
-            for some in in_slices(changed, SORTED_RECORDS):  # sorting halves the cost in SQLite
-                rows: Sequence[Any] = some
-                if not deletes:
-                    rows = [
-                        (key, value, *(fields.of(value) if fields else ()), record_checksum(table.name, key, value))
-                        for key, value in some
-                    ]
-                    sums[bucket.value] += sum(map(itemgetter(-1), rows))
-                self._execute(connection, table, deletes, sorted(rows, key=itemgetter(0)))
-        if records:
-            if not self._dialect.or_replace(["value"]):
-                self._execute(connection, buckets[Bucket.META], True, [(SUMS,)])
-            self._execute(connection, buckets[Bucket.META], False, [sums_record(sums)])
-        self._execute(connection, revision_times, False, batch.times)
-
-    def _execute(self, connection: Connection, table: Table, deletes: bool, rows: Sequence[Any]) -> None:
-        """Write or delete all ``rows``, in groups as large as possible."""
-        blobs = () if table is revision_times else (1, 5) if table is revisions else (0,) if deletes else (0, 1)
-        start = 0
-        while start < len(rows):
-            for count in ROWS_PER_STATEMENT:
-                chunk = rows[start : start + count]
-                if (
-                    len(chunk) == count
-                    and sum(sum(map(len, map(itemgetter(at), chunk))) for at in blobs) <= STATEMENT_BYTES
-                ):
-                    break
-            parameters = (
-                self._dialect.flatten(with_checksums(chunk))
-                if table is revisions
-                else tuple(chain.from_iterable(chunk))
-            )
-            connection.exec_driver_sql(self._text(table, deletes, count), parameters)
-            start += count
 
     def _catch_up(self, connection: Connection, last: int) -> None:
         """Complete ``key_revisions`` at least up to ``last``, before a query by key on the same connection."""
@@ -531,7 +449,7 @@ class SQLBackend:
             with self._dialect.transaction(connection):  # creating a table may have ended the first one
                 if self._commits is not None:
                     for batch in self._commits.resume(connection):
-                        self._write_batch(connection, batch)
+                        self._writer.write(connection, batch)
                     if is_first:  # before the first read, so that a loss of data or a former owner's write is detected
                         self._commits.begin(connection, None)
                 known = self._newest
@@ -578,15 +496,6 @@ class SQLBackend:
             connection.rollback()
         if connection.invalidated:
             self._disconnect()
-
-
-def newest_indexed(dialect: Dialect) -> Select[int]:
-    """The query for the last revision in ``key_revisions``, whose maximum would be found only by reading all of it."""
-    revision, entry = revisions.c.revision, key_revisions.c
-    found = select(entry.revision).where(dialect.equal(entry.key, revisions.c.key), entry.revision == revision)
-    # Other databases may turn EXISTS into a join that reads all entries.
-    indexed = found.exists() if isinstance(dialect, SeekingDialect) else found.scalar_subquery().is_not(None)
-    return select(revision).where(indexed).order_by(revision.desc()).limit(1)
 
 
 def parse_url(url: str) -> URL:

@@ -180,7 +180,7 @@ class Dialect(ABC):
         """Check the integrity of the files, and the column types in ``tables``. Returns one line per problem."""
         return []
 
-    def read_wal(self, connection: Connection, name: str, keyring: Keyring | None = None) -> Recovered | None:
+    def read_wal(self, connection: Connection, name: str, keyring: Keyring | None) -> Recovered | None:
         """Read the member's WAL after :meth:`begin_reading`. Returns None if this type of database cannot store one.
 
         Raises:
@@ -324,7 +324,7 @@ class Dialect(ABC):
 class SeekingDialect(Dialect):
     """A database that can seek in an index with a value from an outer row, and join many rows into one.
 
-    It gets queries that need fewer round trips than those of :mod:`twistedkv.storage.sql.plain`. Its ``key_revisions``
+    It gets queries that need fewer round trips than the portable ones in ``queries/plain.py``. Its ``key_revisions``
     has whole keys, even if only their heads are indexed.
     """
 

@@ -5,12 +5,15 @@ from __future__ import annotations
 from typing import Any
 
 from tests.support.clirunner import CliRunner
+from tests.support.encryption import OLD, write_keys
 from tests.support.etcdfiles import buckets, saved
 from tests.support.storage.databases import sqlite_at
 from tests.support.storagecommands import StorageCase
-from twistedkv.app.data import offline
+from twistedkv.app.data import offline, storagecopy
 from twistedkv.cli.main import main
 from twistedkv.storage.backend import Backend, Batch, Bucket
+from twistedkv.storage.durablelog import LogLocation
+from twistedkv.storage.memory import MemoryBackend
 
 
 class CopyTests(StorageCase):
@@ -39,14 +42,14 @@ class CopyTests(StorageCase):
 
     def test_wrong_copy(self) -> None:
         """If the target has stored something else, it is emptied again."""
-        before = offline.copy_database
+        before = storagecopy.copy_database
 
         def copy_wrongly(source: Backend, target: Backend, progress: Any) -> bytes:
             return before(source, target, progress)[::-1]
 
-        self.patch(offline, "copy_database", copy_wrongly)
+        self.patch(storagecopy, "copy_database", copy_wrongly)
         self.assertIn("was emptied again", self.fail_with("copy", self.source, self.url("target.db")))
-        self.patch(offline, "copy_database", before)
+        self.patch(storagecopy, "copy_database", before)
         self.succeed("copy", self.source, self.url("target.db"))
 
     def test_an_interruption(self) -> None:
@@ -55,10 +58,10 @@ class CopyTests(StorageCase):
         def interrupt(*arguments: object) -> bytes:
             raise KeyboardInterrupt
 
-        before = offline.hash_database
-        self.patch(offline, "hash_database", interrupt)
+        before = storagecopy.hash_database
+        self.patch(storagecopy, "hash_database", interrupt)
         self.assertNotEqual(self.run_command("copy", self.source, self.url("target.db")).exit_code, 0)
-        self.patch(offline, "hash_database", before)
+        self.patch(storagecopy, "hash_database", before)
         self.succeed("copy", self.source, self.url("target.db"))
 
 
@@ -67,6 +70,30 @@ class ImportTests(StorageCase):
         """The error says what the directory of a member of etcd has."""
         error = self.fail_with("import", str(self.directory), str(self.directory / "new"))
         self.assertEqual(error, f"{self.directory} is not the data directory of etcd: it has no file member/snap/db")
+
+    def test_log_that_cannot_be_encrypted(self) -> None:
+        """With a key, nothing is written to the log of a plugin that would store it in plain text."""
+        created = []
+
+        class Location(LogLocation):
+            open = None
+
+            def exists(self):
+                return False
+
+            def create(self, contents):
+                created.append(contents)
+
+        class Plugin(MemoryBackend):
+            wal_location = Location()
+
+        self.patch(offline, "open_backend", lambda url, password_command: Plugin())
+        snapshot = self.directory / "snapshot.db"
+        snapshot.write_bytes(saved(buckets()))
+        key = write_keys(self.directory / "key", OLD)
+        error = self.fail_with("import", str(snapshot), str(self.directory / "new"), "--log-in-storage", key)
+        self.assertIn("cannot be encrypted", error)
+        self.assertEqual(created, [])
 
 
 class CheckTests(StorageCase):
