@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any, ClassVar
 
 from twisted.application.service import Service
-from twisted.internet.defer import CancelledError, Deferred, maybeDeferred, succeed
+from twisted.internet.defer import CancelledError, Deferred, FirstError, maybeDeferred, succeed
 from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import LoopingCall
 from twisted.logger import Logger
@@ -35,6 +35,7 @@ class PeriodicTask(Service):
         self._loop.clock = clock
         self._call: Deferred[None] = succeed(None)  # the current or last call of check()
         self._busy_since_s: float | None = None
+        self._delayed_until_s: float | None = None
         self._check_error = RepeatedError()
         self._tick_error = RepeatedError()
 
@@ -51,6 +52,21 @@ class PeriodicTask(Service):
         self._call.cancel()
         return None
 
+    def stop_with_last_check(self, limit_s: float) -> Deferred[None]:
+        """Stop the task, and call :meth:`check` a last time, in which ``running`` is false.
+
+        A task that has to save something at its end calls this from its own ``stopService``.
+
+        Returns:
+            Fires when that call is done, or was cancelled after ``limit_s``. It never fails.
+        """
+        if not self.running:
+            return succeed(None)
+        PeriodicTask.stopService(self)
+        if self._is_busy:  # the call has outlived its cancellation
+            return succeed(None)
+        return self._begin_call().addTimeout(limit_s, self._clock)
+
     @property
     def busy_s(self) -> float:
         """For how long the current call has been running; 0 if there is none."""
@@ -62,16 +78,25 @@ class PeriodicTask(Service):
         return self._check_error.text is not None
 
     def check_now(self) -> Deferred[None]:
-        """Call :meth:`check` out of turn, unless a call is running or the task is stopped.
+        """Call :meth:`check` out of turn, unless a call is running, calls are delayed, or the task is stopped.
 
         Returns:
             Fires when the call that this has begun is done, or at once if it has begun none. It never fails.
         """
-        if not self.running or self._busy_since_s is not None:
+        if not self.running or self._is_busy or self._is_delayed:
             return succeed(None)
-        self._busy_since_s = self._clock.seconds()
-        self._call = Deferred.fromCoroutine(self._check_safely())
-        return self._call
+        call = self._begin_call()
+        if not self.running:  # the call itself has stopped the task, before stopService() could know the call
+            call.cancel()
+        return call
+
+    def delay_checks(self, delay_s: float) -> None:
+        """Begin no call of :meth:`check` for this long; 0 ends an earlier delay. :meth:`tick` is still called.
+
+        Use this to wait after a failure. A call that returned early instead would count as a success, and so the same
+        error would be logged again.
+        """
+        self._delayed_until_s = self._clock.seconds() + delay_s if delay_s else None
 
     # --- for subclasses ------------------------------------------------------------------------------
 
@@ -91,21 +116,35 @@ class PeriodicTask(Service):
 
     # --- the loop ------------------------------------------------------------------------------------
 
+    @property
+    def _is_busy(self) -> bool:
+        return self._busy_since_s is not None
+
+    @property
+    def _is_delayed(self) -> bool:
+        return self._delayed_until_s is not None and self._clock.seconds() < self._delayed_until_s
+
     def _on_interval(self) -> None:
         try:
             self.tick()
             self._tick_error.clear()
         except Exception as error:  # it would end the loop
             if self._tick_error.is_new(error):
-                self._log_bug(error)
+                self._log_bug(Failure(error))
         self.check_now()
+
+    def _begin_call(self) -> Deferred[None]:
+        self._busy_since_s = self._clock.seconds()
+        self._call = Deferred.fromCoroutine(self._check_safely())
+        self._call.addErrback(self._log_bug)  # an error in failed() or report()
+        return self._call
 
     async def _check_safely(self) -> None:
         try:
             await maybeDeferred(self.check)
             self._check_error.clear()
         except Exception as error:
-            if self.running or not isinstance(error, CancelledError):
+            if self.running or not _is_cancellation(error):
                 self._check_failed(error)
         finally:
             self._busy_since_s = None
@@ -117,7 +156,13 @@ class PeriodicTask(Service):
         if isinstance(error, self.expected_errors):
             self.report(error)
         else:
-            self._log_bug(error)
+            self._log_bug(Failure(error))
 
-    def _log_bug(self, error: Exception) -> None:
-        _log.failure("unexpected error in {task}, will retry", Failure(error), task=type(self).__name__)
+    def _log_bug(self, failure: Failure) -> None:
+        _log.failure("unexpected error in {task}, will retry", failure, task=type(self).__name__)
+
+
+def _is_cancellation(error: BaseException | None) -> bool:
+    while isinstance(error, FirstError):  # gatherResults() wraps the error of one of its Deferreds
+        error = error.subFailure.value
+    return isinstance(error, CancelledError)

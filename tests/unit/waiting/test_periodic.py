@@ -2,55 +2,268 @@
 
 from __future__ import annotations
 
-from twisted.internet.defer import Deferred
+from collections.abc import Callable
+
+from twisted.internet.defer import CancelledError, Deferred, gatherResults
 from twisted.internet.task import Clock
+from twisted.logger import LogLevel, capturedLogs
 from twisted.trial.unittest import SynchronousTestCase
 
 from twistedkv.waiting.periodic import PeriodicTask
 
+INTERVAL_S = 10.0
+
+
+def raising(error: Exception) -> Callable[..., None]:
+    def fail(*_: object) -> None:
+        raise error
+
+    return fail
+
 
 class Task(PeriodicTask):
-    """Counts its calls, and fails as long as there is an error."""
+    """Records what is called, and does in each check what the test says."""
 
-    calls = 0
-    error: Exception | None = None
-    waits_for: Deferred[None] | None = None
+    expected_errors = (OSError,)
 
-    def check(self) -> Deferred[None] | None:
-        self.calls += 1
-        if self.error is not None:
-            raise self.error
-        return self.waits_for
+    def __init__(self, clock: Clock) -> None:
+        super().__init__(clock, INTERVAL_S)
+        self.action: Callable[[], object] = lambda: None
+        self.calls: list[str] = []
+        self.failures: list[BaseException] = []
+        self.reports: list[str] = []
+
+    @property
+    def checks(self) -> int:
+        return self.calls.count("check")
+
+    def tick(self) -> None:
+        self.calls.append("tick")
+
+    def check(self) -> object:
+        self.calls.append("check")
+        return self.action()
+
+    def failed(self, error: BaseException) -> None:
+        self.failures.append(error)
+
+    def report(self, error: BaseException) -> None:
+        self.reports.append(str(error))
 
 
-class PeriodicTaskTests(SynchronousTestCase):
-    """A task that runs every ten seconds."""
+class TaskCase(SynchronousTestCase):
+    """A running task. It must leave no timer."""
 
     def setUp(self) -> None:
         self.clock = Clock()
-        self.task = Task(self.clock, 10.0)
+        self.task = Task(self.clock)
         self.task.startService()
+        self.cancelled = 0
 
     def tearDown(self) -> None:
         self.task.stopService()
         self.assertEqual(self.clock.getDelayedCalls(), [])
 
-    def test_unexpected_errors(self) -> None:
-        """An error does not end the task. The same one is only logged again after a call without it."""
-        self.task.error = ZeroDivisionError("a mistake")
-        self.clock.pump([10.0] * 3)
-        self.assertEqual((self.task.calls, len(self.flushLoggedErrors(ZeroDivisionError))), (3, 1))
-        self.task.error = None
-        self.clock.advance(10.0)
-        self.task.error = ZeroDivisionError("a mistake")
-        self.clock.advance(10.0)
-        self.assertEqual((self.task.calls, len(self.flushLoggedErrors(ZeroDivisionError))), (5, 1))
+    def pass_intervals(self, count: int = 1) -> None:
+        self.clock.pump([INTERVAL_S] * count)
+
+    def hang(self) -> Deferred[None]:
+        """As an action, makes a check wait for ``self.waiting``."""
+
+        def count(_: object) -> None:
+            self.cancelled += 1
+
+        self.waiting: Deferred[None] = Deferred(count)
+        return self.waiting
+
+
+class ScheduleTests(TaskCase):
+    def test_intervals(self) -> None:
+        """The first calls are after one interval, and the tick comes before the check."""
+        self.clock.advance(INTERVAL_S - 1)
+        self.assertEqual(self.task.calls, [])
+        self.clock.pump([1, INTERVAL_S])
+        self.assertEqual(self.task.calls, ["tick", "check"] * 2)
 
     def test_a_slow_call(self) -> None:
-        """The next call waits for the end of the last one."""
-        self.task.waits_for = Deferred()
-        self.clock.pump([10.0] * 3)
-        self.assertEqual(self.task.calls, 1)
-        self.task.waits_for.callback(None)
-        self.clock.advance(10.0)
-        self.assertEqual(self.task.calls, 2)
+        """No other check begins meanwhile, the ticks continue, and the task tells for how long it is busy."""
+        self.task.action = self.hang
+        self.pass_intervals(3)
+        self.successResultOf(self.task.check_now())
+        self.assertEqual(self.task.calls, ["tick", "check", "tick", "tick"])
+        self.assertEqual(self.task.busy_s, 2 * INTERVAL_S)
+        self.waiting.callback(None)
+        self.assertEqual(self.task.busy_s, 0)
+        self.pass_intervals()
+        self.assertEqual(self.task.checks, 2)
+
+    def test_a_coroutine(self) -> None:
+        """A check out of turn has no tick, and its Deferred fires when its coroutine has ended."""
+
+        async def wait() -> None:
+            await self.hang()
+
+        self.task.action = wait
+        done = self.task.check_now()
+        self.assertNoResult(done)
+        self.waiting.callback(None)
+        self.successResultOf(done)
+        self.assertEqual(self.task.calls, ["check"])
+
+    def test_a_check_that_asks_for_a_check(self) -> None:
+        """It causes no second call within the first."""
+        self.task.action = self.task.check_now
+        self.pass_intervals()
+        self.assertEqual(self.task.checks, 1)
+
+    def test_a_delay(self) -> None:
+        """It holds back all checks but no tick, and does not count as a success."""
+        self.task.action = raising(OSError("full"))
+        self.pass_intervals()
+        self.task.delay_checks(3 * INTERVAL_S)
+        self.pass_intervals(2)
+        self.task.check_now()
+        self.assertEqual((self.task.calls[2:], self.task.is_failing), (["tick", "tick"], True))
+        self.pass_intervals()
+        self.assertEqual((self.task.checks, self.task.reports), (2, ["full"]))
+
+    def test_a_delay_is_ended(self) -> None:
+        """A delay of 0 allows the next check at once."""
+        self.task.delay_checks(1000)
+        self.task.delay_checks(0)
+        self.task.check_now()
+        self.assertEqual(self.task.checks, 1)
+
+
+class ErrorTests(TaskCase):
+    def test_expected_errors(self) -> None:
+        """Each failure is counted. An error is reported again only after another one, or after a success."""
+        for text in ("full", "full", "gone", "full", "", "full"):
+            self.task.action = raising(OSError(text)) if text else lambda: None
+            self.successResultOf(self.task.check_now())
+            self.assertEqual(self.task.is_failing, bool(text))
+        self.assertEqual((len(self.task.failures), self.task.reports), (5, ["full", "gone", "full", "full"]))
+
+    def test_the_default_report(self) -> None:
+        """It is an error with the task and the cause, without a traceback."""
+        error = OSError("full")
+        with capturedLogs() as events:
+            PeriodicTask.report(self.task, error)
+        (event,) = events
+        self.assertEqual((event["log_level"], event["task"], event["error"]), (LogLevel.error, "Task", error))
+        self.assertNotIn("log_failure", event)
+
+    def test_unexpected_errors(self) -> None:
+        """A bug does not end the task, and is logged with its traceback once while it repeats."""
+        self.task.action = raising(ZeroDivisionError("a mistake"))
+        self.pass_intervals(3)
+        self.assertEqual(len(self.flushLoggedErrors(ZeroDivisionError)), 1)
+        self.assertEqual((len(self.task.failures), self.task.reports), (3, []))
+
+    def test_a_late_failure(self) -> None:
+        """The failure of a Deferred counts like an exception."""
+        self.task.action = self.hang
+        done = self.task.check_now()
+        self.waiting.errback(OSError("full"))
+        self.successResultOf(done)
+        self.assertEqual((self.task.reports, self.task.busy_s), (["full"], 0))
+
+    def test_a_cancellation_by_others(self) -> None:
+        """While the task runs, that is a failure like any other."""
+        self.task.action = self.hang
+        self.pass_intervals()
+        self.waiting.cancel()
+        self.assertEqual((len(self.flushLoggedErrors(CancelledError)), self.task.is_failing), (1, True))
+
+    def test_an_error_in_the_tick(self) -> None:
+        """It prevents no check, and is logged again only after a tick without it."""
+        broken = raising(ZeroDivisionError("a mistake"))
+        for tick in (broken, broken, lambda: None, broken):
+            self.patch(self.task, "tick", tick)
+            self.pass_intervals()
+        self.assertEqual((self.task.checks, len(self.flushLoggedErrors(ZeroDivisionError))), (4, 2))
+        self.assertFalse(self.task.is_failing)
+
+    def test_an_error_in_the_report(self) -> None:
+        """It is logged as a bug, and reaches neither the caller nor the loop."""
+        self.patch(self.task, "report", raising(ZeroDivisionError("a mistake")))
+        self.task.action = raising(OSError("full"))
+        self.successResultOf(self.task.check_now())
+        self.pass_intervals()
+        self.assertEqual((self.task.checks, len(self.flushLoggedErrors(ZeroDivisionError))), (2, 1))
+
+
+class StopTests(TaskCase):
+    def test_stop(self) -> None:
+        """It cancels the call, which is no failure. Nothing is called afterwards, and the stop may be repeated."""
+        self.task.action = self.hang
+        done = self.task.check_now()
+        self.task.stopService()
+        self.task.stopService()
+        self.successResultOf(done)
+        self.successResultOf(self.task.check_now())
+        self.pass_intervals(2)
+        self.assertEqual((self.cancelled, self.task.calls, self.task.failures), (1, ["check"], []))
+
+    def test_a_call_that_waits_for_several_results(self) -> None:
+        """Its cancellation arrives as another kind of error, and is no failure either."""
+        self.task.action = lambda: gatherResults([self.hang(), self.hang()], consumeErrors=True)
+        self.pass_intervals()
+        self.task.stopService()
+        self.assertEqual((self.cancelled, self.task.failures), (2, []))
+
+    def test_a_call_that_stops_the_task(self) -> None:
+        """What it waits for afterwards is cancelled."""
+        self.task.action = lambda: self.task.stopService() or self.hang()
+        self.pass_intervals()
+        self.assertEqual((self.cancelled, self.task.failures), (1, []))
+
+    def test_a_restart(self) -> None:
+        """A task that was stopped during a call can be started again."""
+        self.task.action = self.hang
+        self.pass_intervals()
+        self.task.stopService()
+        self.task.startService()
+        self.pass_intervals()
+        self.assertEqual(self.task.checks, 2)
+
+    def test_a_last_check(self) -> None:
+        """It replaces the running call, ignores a delay, is waited for, and is made only once."""
+        self.task.action = self.hang
+        self.pass_intervals()
+        self.task.delay_checks(1000)
+        stopped = self.task.stop_with_last_check(2.0)
+        self.assertEqual((self.cancelled, self.task.checks, self.task.running), (1, 2, False))
+        self.assertNoResult(stopped)
+        self.waiting.callback(None)
+        self.successResultOf(stopped)
+        self.successResultOf(self.task.stop_with_last_check(2.0))
+        self.assertEqual(self.task.checks, 2)
+
+    def test_a_second_stop_during_the_last_check(self) -> None:
+        """It does not cancel that check."""
+        self.task.action = self.hang
+        stopped = self.task.stop_with_last_check(2.0)
+        self.successResultOf(self.task.stop_with_last_check(2.0))
+        self.assertNoResult(stopped)
+
+    def test_a_last_check_that_hangs(self) -> None:
+        """It is cancelled at the limit, and the stop succeeds."""
+        self.task.action = self.hang
+        stopped = self.task.stop_with_last_check(2.0)
+        self.clock.advance(2.0)
+        self.successResultOf(stopped)
+        self.assertEqual((self.cancelled, self.task.failures), (1, []))
+
+    def test_a_last_check_that_fails(self) -> None:
+        """It is reported, and the stop succeeds."""
+        self.task.action = raising(OSError("full"))
+        self.successResultOf(self.task.stop_with_last_check(2.0))
+        self.assertEqual(self.task.reports, ["full"])
+
+    def test_a_call_that_outlives_its_cancellation(self) -> None:
+        """No last check runs beside it."""
+        self.task.action = lambda: self.hang().addErrback(lambda _: Deferred())
+        self.pass_intervals()
+        self.successResultOf(self.task.stop_with_last_check(2.0))
+        self.assertEqual(self.task.checks, 1)
