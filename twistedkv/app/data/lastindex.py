@@ -19,6 +19,7 @@ from twistedkv.server.persistence.worker import StorageWorker
 from twistedkv.waiting.periodic import PeriodicTask
 
 INTERVAL_S: Final = 10.0
+STOP_S: Final = 2.0  # for the last write; without it, the file has the index of up to one interval ago
 _NAME: Final = f"{DATABASE_NAME}.index"
 
 _log = Logger()
@@ -26,6 +27,8 @@ _log = Logger()
 
 class LastIndex(PeriodicTask):
     """Keeps the member's applied index in a file of its data directory."""
+
+    expected_errors = (OSError,)
 
     def __init__(self, data_dir: Path, applied: Callable[[], int], worker: StorageWorker, clock: IReactorTime) -> None:
         super().__init__(clock, INTERVAL_S)
@@ -52,13 +55,12 @@ class LastIndex(PeriodicTask):
         """Save the index if it has changed."""
         index = self._applied()
         if index != self._saved:
+            await self._worker.run(replace_file, self._path, b"%d\n" % index)
             self._saved = index
-            try:
-                await self._worker.run(replace_file, self._path, b"%d\n" % index)
-            except OSError as error:
-                _log.debug("cannot write {path}: {error}", path=str(self._path), error=error.strerror)
+
+    def report(self, error: BaseException) -> None:
+        _log.debug("cannot write {path}: {error}", path=str(self._path), error=error)
 
     def stopService(self) -> Deferred[None]:
-        """Stop, and save the index a last time."""
-        super().stopService()
-        return Deferred.fromCoroutine(self.check())
+        """Stop, and save the index a last time, unless the thread hangs."""
+        return self.stop_with_last_check(STOP_S)
