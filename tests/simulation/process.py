@@ -160,6 +160,7 @@ class Process:
             self.time.seconds,
             self.time.seconds,
             Slicer(self.time, SliceSize(items=world.random.choice([1, 2, 5]), bytes=200), budget_s=0, pause_s=0.001),
+            Random(f"{me} {self.time.seconds()}"),
         )
         disks = MemberStorage(me, machine.founding.cluster_id, machine.database, loaded, log, recovered)
         member = self.member = build_member(

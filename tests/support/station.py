@@ -247,6 +247,7 @@ class Station:
             self.clock.seconds,
             self.clock.seconds,
             Slicer(self.clock, timer=self.clock.seconds, **self.slicing),
+            Random(f"{self.directory} {self.clock.seconds()}"),  # differs between members and between starts
         )
         self.member = build_member(
             host,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
+from random import Random
 
 from twisted.internet.interfaces import IReactorTime
 
@@ -47,6 +48,7 @@ class Host:
     monotonic_s: Callable[[], float]  # the clock for leases
     wall_s: Callable[[], float]  # the time of day in seconds since 1970
     slicer: Slicer  # runs large work in slices
+    random: Random  # for IDs; never for keys or tokens
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,6 +7,7 @@ the same log have the same state. Source: etcd ``server/etcdserver/apply.go`` an
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from functools import partial
 from typing import NamedTuple, Self
 
 from google.protobuf.message import Message
@@ -168,7 +169,7 @@ class Applier:
         self.register = register or Register()
         self.series = ""  # until an entry sets it
         self.checks = PermissionChecker(self.auth, lessor)
-        self.on_downgrade: list[Callable[[], None]] = []  # called after a downgrade has started or ended
+        self._downgrade_observers: list[Callable[[], object]] = []
         self._issue_token: Callable[[str, str], str] = lambda user, token: token
         self.executor = Executor(store, lessor)
         self.applied_index = 0  # of the last applied entry
@@ -187,6 +188,11 @@ class Applier:
     def set_token_issuer(self, issue: Callable[[str, str], str]) -> None:
         """Call ``issue`` with the user and the new token when a login is applied; it returns the client's token."""
         self._issue_token = issue
+
+    def observe_downgrade(self, observer: Callable[[], object]) -> Callable[[], None]:
+        """Call ``observer`` after a downgrade has started or ended. Returns the function that ends this."""
+        self._downgrade_observers.append(observer)
+        return partial(self._downgrade_observers.remove, observer)
 
     def describe(self) -> SnapshotMeta:
         """Index, term and members of the current state."""
@@ -249,7 +255,7 @@ class Applier:
             change = request.downgrade_info_set
             self.downgrade = Downgrade(change.ver, True) if change.enabled else Downgrade()
             self.store.record(Bucket.CLUSTER, DOWNGRADE, self.downgrade.to_json())
-            for tell in self.on_downgrade:
+            for tell in self._downgrade_observers:
                 tell()
         elif request.HasField("authenticate"):
             response = self._login(request.authenticate)

@@ -198,7 +198,7 @@ class ApplyTests(SynchronousTestCase):
     def test_downgrade(self) -> None:
         """The start and the end of a downgrade are recorded, and listeners are told."""
         told: list[Downgrade] = []
-        self.applier.on_downgrade.append(lambda: told.append(self.applier.downgrade))
+        self.applier.observe_downgrade(lambda: told.append(self.applier.downgrade))
         for enabled in (True, False):
             self.apply(downgrade_info_set={"enabled": enabled, "ver": "3.6.0"})
             self.assertEqual(self.store.batch.records, {(Bucket.CLUSTER, DOWNGRADE): told[-1].to_json()})

@@ -130,6 +130,7 @@ async def start_member(
         monotonic_s=monotonic,
         wall_s=wall_time,
         slicer=platform.new_slicer(),
+        random=platform.random,
     )
     member = platform.build_member(host, contents, tokens)
     applier, reconfiguration = member.state.applier, Reconfiguration(member, wall_time)

@@ -332,7 +332,10 @@ class Keeper(PeriodicTask, Collector):
         if len(authorities) > 1 and (are_namesakes or not all(map(self.files.issuer, authorities))):
             raise refusal("this member trusts two CAs of twistedkv; finish the replacement of the CA first")
         self.issuer(for_client=True)
-        await propose_level(self._member.state.applier, self._member.requests.proposer, CERTIFICATE_REGISTER)
+        member = self._member
+        await propose_level(
+            member.state.applier, member.requests.proposer, CERTIFICATE_REGISTER, random=member.host.random
+        )
         if not self.is_managed:
             if common_name(authorities[0]) == CA_NAME:  # so it is not the successor of a CA in a restored register
                 await self._forget([each for each in self.register.all_issued() if not each.is_revoked])

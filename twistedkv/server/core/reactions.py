@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
 from typing import Final
 
 from twisted.internet.interfaces import IReactorTime
@@ -63,8 +64,7 @@ class Reactions:
     def __post_init__(self) -> None:
         # Called after each change of leader, role or members, and when the WAL becomes unavailable or available again.
         self.leader_changes: list[Callable[[], None]] = []
-        # Called after each applied batch, while its entries are still in the log.
-        self.batch_observers: list[Callable[[], None]] = []
+        self._batch_observers: list[Callable[[], None]] = []
         self._was_unavailable = False
         self._is_emptying = False
         self._ticked_s = self.clock.seconds()
@@ -82,6 +82,16 @@ class Reactions:
         with self.write_batch:
             self.proposals.fail_all(error)
             self.reads.fail_all(error)
+
+    def observe_leader(self, observer: Callable[[], None]) -> Callable[[], None]:
+        """Call ``observer`` after each change of leader, role or members. Returns the function that ends this."""
+        self.leader_changes.append(observer)
+        return partial(self.leader_changes.remove, observer)
+
+    def observe_batches(self, observer: Callable[[], None]) -> Callable[[], None]:
+        """Call ``observer`` after each applied batch, while the log has it. Returns the function that ends this."""
+        self._batch_observers.append(observer)
+        return partial(self._batch_observers.remove, observer)
 
     @property
     def term(self) -> int:
@@ -231,6 +241,6 @@ class Reactions:
                 reads.serve_all()
             else:
                 reads.applied(applied)
-        for observe in self.batch_observers:
+        for observe in self._batch_observers:
             observe()
         self.wal_compactor.check(applied, applier.describe)

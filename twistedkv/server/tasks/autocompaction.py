@@ -6,6 +6,7 @@ Source: etcd ``server/etcdserver/api/v3compactor/{periodic,revision}.go``.
 from __future__ import annotations
 
 from collections import deque
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
@@ -38,20 +39,23 @@ class AutoCompaction(PeriodicTask):
     proposer: Proposer
     clock: IReactorTime
 
+    expected_errors = (KVError,)
     _last = 0  # the revision of the last successful compaction
 
+    def report(self, error: BaseException) -> None:
+        _log.warn("automatic compaction failed: {error}", error=error)
+
     async def _compact(self, revision: int) -> bool:
-        """Compact to ``revision``, if it is new and this member leads. Returns whether that was done."""
+        """Compact to ``revision``, if it is new and this member leads. Returns whether that was done.
+
+        Raises:
+            KVError: the proposal has failed.
+        """
         if revision == self._last or self.node.role is not Role.LEADER:
             return False
         request = InternalRaftRequest(compaction=CompactionRequest(revision=revision))
-        try:
+        with suppress(CompactedError):  # already compacted, for example by a client
             await self.proposer.propose_request(request)
-        except CompactedError:
-            pass  # already compacted, for example by a client
-        except KVError as error:
-            _log.warn("automatic compaction failed: {error}", error=error)
-            return False
         self._last = revision
         return True
 
@@ -76,10 +80,16 @@ class PeriodicCompaction(AutoCompaction):
         self._samples.append(self.store.revision)
         super().startService()
 
-    async def check(self) -> None:
+    def tick(self) -> None:
+        """Take a sample, also while a compaction is waiting."""
         self._samples.append(self.store.revision)
         self._until_next -= 1
-        if len(self._samples) > self._kept and self._until_next <= 0 and await self._compact(self._samples[0]):
+
+    async def check(self) -> None:
+        has_whole_period = len(self._samples) > self._kept
+        if not has_whole_period or self._until_next > 0:
+            return
+        if await self._compact(self._samples[0]):
             self._until_next = _SAMPLES_PER_PERIOD
 
 

@@ -17,7 +17,7 @@ from twistedkv.server.membership.peerapi import ClusterSite
 from twistedkv.server.membership.reconfiguration import PROMOTE_PATH, Reconfiguration
 from twistedkv.server.peersite import PeerSite
 from twistedkv.server.tasks.autocompaction import PeriodicCompaction, RevisionCompaction
-from twistedkv.server.tasks.clusterversion import ClusterVersion
+from twistedkv.server.tasks.clusterversion import ClusterVersion, DowngradeGuard
 from twistedkv.server.tasks.corruption import HASHKV_PATH, CompactionHashCheck, CorruptionCheck, answer_hash, hash_at
 from twistedkv.server.tasks.publish import publish
 from twistedkv.server.tasks.scrub import Scrub
@@ -45,11 +45,13 @@ class BackgroundTasks(MultiService):
             applier=applier,
             cluster=cluster,
             node=node,
-            leader_changes=member.leader_changes,
+            observe_leader=member.reactions.observe_leader,
             proposer=proposer,
             reads=reads,
             clock=clock,
+            random=member.host.random,
         )
+        guard = DowngradeGuard(applier=applier, proposer=proposer, reads=reads, clock=clock)
         self._check = CorruptionCheck(
             own_hash=partial(hash_at, member),
             cluster=cluster,
@@ -78,11 +80,13 @@ class BackgroundTasks(MultiService):
             size=member.host.slicer.size,
         )
         self._add("cluster-version", version)
+        self._add("downgrade-guard", guard)
         self._add("corruption-check", self._check)
         self._add("compaction-hash-check", hash_check)
         self._add("v2-expiry", expiry)
         self._add("scrub", Scrub(state.database, clock))
-        if retention := config.auto_compaction_retention:
+        retention = config.auto_compaction_retention
+        if retention:
             kind = RevisionCompaction if config.auto_compaction_mode is CompactionMode.REVISION else PeriodicCompaction
             compaction = kind(retention=retention, store=applier.store, node=node, proposer=proposer, clock=clock)
             self._add("auto-compaction", compaction)

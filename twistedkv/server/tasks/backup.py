@@ -69,7 +69,7 @@ class AutoBackup(PeriodicTask, Collector):
         self._config, self._cluster, self._state, self._node = config, cluster, member.state, member.wal.node
         self._proposer, self._reads, self._quota = requests.proposer, requests.reads, requests.quota
         self._clock, self._wall_s = member.reactor, member.host.wall_s
-        self._worker = worker
+        self._worker, self._random = worker, member.host.random
         self._archive = Archive(config.backup_dir, member.state.database.keyring, config.own_certificates_directory)
         self._place = self._archive.place
         self._doubts = 0  # calls of check_changes() that are not settled yet
@@ -166,7 +166,7 @@ class AutoBackup(PeriodicTask, Collector):
         if not applier.series:
             await self._reads.until_readable()  # it may be in an entry that is not applied yet
         if not applier.series:
-            await propose_level(applier, self._proposer)
+            await propose_level(applier, self._proposer, random=self._random)
         return applier.series
 
     def _has_turn(self) -> bool:

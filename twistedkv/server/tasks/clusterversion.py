@@ -16,17 +16,16 @@ Source: etcd 3.7 ``server/etcdserver/version/monitor.go``.
 
 from __future__ import annotations
 
-import secrets
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
+from random import Random
 from typing import Final
 
-from twisted.internet.defer import Deferred, succeed
+from twisted.internet.defer import TimeoutError
 from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
-from twisted.python.failure import Failure
 
-from twistedkv.errors import UnsupportedDowngradeError
+from twistedkv.errors import KVError, UnsupportedDowngradeError
 from twistedkv.pb.membership_pb2 import ClusterVersionSetRequest, DowngradeInfoSetRequest
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.protocols.peer.identity import VERSION_PATH
@@ -48,6 +47,7 @@ from twistedkv.waiting.periodic import PeriodicTask
 INTERVAL_S: Final = 5.0  # etcd server.go, monitorVersionInterval; embed/config.go, DefaultDowngradeCheckTime
 
 _END_OF_DOWNGRADE: Final = InternalRaftRequest(downgrade_info_set=DowngradeInfoSetRequest(enabled=False))
+_SERIES_BYTES: Final = 8
 _NEW: Final = major_minor(NEW_CLUSTER_VERSION) or (3, 5)
 
 _log = Logger()
@@ -60,67 +60,44 @@ class ClusterVersion(PeriodicTask):
     applier: Applier  # not its version or downgrade, because entries and snapshots replace those
     cluster: Cluster
     node: RaftNode
-    leader_changes: list[Callable[[], None]]
+    observe_leader: Callable[[Callable[[], None]], Callable[[], None]]  # Reactions.observe_leader
     proposer: Proposer
     reads: ReadIndexQueue
     clock: IReactorTime
+    random: Random
+
+    expected_errors = (KVError,)
 
     def __post_init__(self) -> None:
         super().__init__(self.clock, INTERVAL_S)
-        self._checking: Deferred[None] = succeed(None)  # the current or last check
         self._levels: dict[int, int] = {}  # the last known feature level of each member
         self._level_term = 0  # the last term in which this member has proposed the feature level
         self._warned: dict[int, str] = {}  # the version that was last warned about, by member
 
     def startService(self) -> None:
         """Start checking periodically, and whenever this member becomes the leader."""
-        self.leader_changes.append(self._leader_changed)
-        self.applier.on_downgrade.append(self._refuse_unsupported)
+        self._stop_observing = self.observe_leader(self._leader_changed)
         super().startService()
         self._leader_changed()
 
     def stopService(self) -> None:
         if self.running:
-            self.leader_changes.remove(self._leader_changed)
-            self.applier.on_downgrade.remove(self._refuse_unsupported)
+            self._stop_observing()
         super().stopService()
-        self._checking.cancel()
 
-    def check(self) -> None:
-        """Ask all members for their versions, and update the cluster version. Does nothing during another check."""
-        self._refuse_unsupported()
-        if self._checking.called and self.running and self.node.role is Role.LEADER:
-            self._checking = Deferred.fromCoroutine(self._check()).addErrback(self._failed)
-
-    def _failed(self, failure: Failure) -> None:
-        if self.running:
-            _log.warn("cannot determine the cluster version: {error!r}", error=failure.value)
+    def report(self, error: BaseException) -> None:
+        _log.warn("cannot determine the cluster version: {error!r}", error=error)
 
     def _leader_changed(self) -> None:
         """Check as soon as a new leader has applied everything that its predecessors committed."""
         if self.node.role is Role.LEADER:
-            self.reads.when_readable(self.check, lambda _: None)  # the periodic check retries
+            readable = self.reads.until_readable()
+            readable.addCallbacks(lambda _: self.check_now(), lambda _: None)  # the periodic check retries
 
-    def _refuse_unsupported(self) -> None:
-        """End a downgrade that only members of etcd support. Every member does this, because etcd may lead.
-
-        Otherwise members of etcd 3.5 stop when a leader that runs etcd 3.6 lowers the version, or fail to restart.
-        """
-        if self.applier.downgrade.is_unsupported:
-            Deferred.fromCoroutine(self._end_unsupported()).addErrback(
-                lambda failure: _log.warn("cannot end the downgrade: {error!r}", error=failure.value)
-            )
-
-    async def _end_unsupported(self) -> None:
-        await self.reads.until_readable()  # it may have ended long ago, in an entry not applied yet
-        downgrade = self.applier.downgrade
-        if downgrade.is_unsupported:
-            _log.warn(
-                "ending the downgrade to {target}: {why}", target=downgrade.target, why=UnsupportedDowngradeError.text
-            )
-            await self.proposer.propose_request(_END_OF_DOWNGRADE)
-
-    async def _check(self) -> None:
+    async def check(self) -> None:
+        """If this member leads, ask all members for their versions, and update the cluster version."""
+        if self.node.role is not Role.LEADER:
+            return
         cluster, node, term = self.cluster, self.node, self.node.term
         versions: dict[int, Versions | None] = dict.fromkeys(cluster.other_ids())
         current = self.applier.cluster_version or "not_decided"
@@ -154,7 +131,7 @@ class ClusterVersion(PeriodicTask):
             _log.info("raising the feature level to {wanted}", wanted=level)
         elif applier.feature_level == FIRST_LEVEL or self._level_term == term:
             return
-        await propose_level(applier, self.proposer, level, leading=True)
+        await propose_level(applier, self.proposer, level, random=self.random, leading=True)
         self._level_term = term
 
     def _common_level(self, versions: Mapping[int, Versions | None]) -> int:
@@ -168,8 +145,10 @@ class ClusterVersion(PeriodicTask):
     def _warn_of_newer(self, versions: Mapping[int, Versions | None]) -> None:
         ours = major_minor(SERVER_VERSION)
         for member_id, reported in versions.items():
-            theirs = reported and major_minor(reported.server)
-            if theirs and ours and theirs > ours and reported and self._warned.get(member_id) != reported.server:
+            if reported is None or self._warned.get(member_id) == reported.server:
+                continue
+            theirs = major_minor(reported.server)
+            if theirs and ours and theirs > ours:
                 self._warned[member_id] = reported.server
                 _log.warn(
                     "member {peer:x} runs version {version}, which is newer than this release supports",
@@ -178,11 +157,67 @@ class ClusterVersion(PeriodicTask):
                 )
 
 
+@dataclass(kw_only=True, eq=False)
+class DowngradeGuard(PeriodicTask):
+    """Ends a downgrade that only members of etcd support. Every member does this, because etcd may lead.
+
+    Otherwise members of etcd 3.5 stop when a leader that runs etcd 3.6 lowers the version, or fail to restart.
+    """
+
+    applier: Applier
+    proposer: Proposer
+    reads: ReadIndexQueue
+    clock: IReactorTime
+
+    expected_errors = (KVError, TimeoutError)
+
+    def __post_init__(self) -> None:
+        super().__init__(self.clock, INTERVAL_S)
+
+    def startService(self) -> None:
+        """Check now, periodically, and as soon as a downgrade begins."""
+        self._stop_observing = self.applier.observe_downgrade(self.check_now)
+        super().startService()
+        self.check_now()
+
+    def stopService(self) -> None:
+        if self.running:
+            self._stop_observing()
+        super().stopService()
+
+    async def check(self) -> None:
+        if self.applier.downgrade.is_unsupported:
+            await self.reads.until_readable()  # it may have ended long ago, in an entry not applied yet
+        while self.applier.downgrade.is_unsupported:  # another one may begin right after the end
+            target = self.applier.downgrade.target
+            _log.warn("ending the downgrade to {target}: {why}", target=target, why=UnsupportedDowngradeError.text)
+            # A proposal that the leader has lost must not hold up the next check until the request times out.
+            await self.proposer.propose_request(_END_OF_DOWNGRADE).addTimeout(INTERVAL_S / 2, self.clock)
+
+    def report(self, error: BaseException) -> None:
+        _log.warn("cannot end the downgrade: {error!r}", error=error)
+
+
 async def propose_level(
-    applier: Applier, proposer: Proposer, level: int = FIRST_LEVEL, *, leading: bool = False, series: str = ""
+    applier: Applier,
+    proposer: Proposer,
+    level: int = FIRST_LEVEL,
+    *,
+    random: Random,
+    leading: bool = False,
+    new_series: bool = False,
 ) -> None:
-    """Propose the feature level, which is at least ``level``, and the series. Creates a series if there is none."""
-    request = level_entry(max(level, applier.feature_level), series or applier.series or secrets.token_hex(8))
+    """Propose the feature level, which is at least ``level``, and the series.
+
+    Args:
+        random: for the ID of a new series.
+        leading: see :meth:`Proposer.propose`.
+        new_series: begin a new series even if the cluster has one.
+    """
+    series = applier.series
+    if new_series or not series:
+        series = random.randbytes(_SERIES_BYTES).hex()
+    request = level_entry(max(level, applier.feature_level), series)
     request.MergeFromString(header_of(applier.auth.member))
     await proposer.propose_request(request, leading=leading)
 

@@ -17,10 +17,8 @@ from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
 
 import orjson
-from twisted.internet.defer import Deferred, succeed
 from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
-from twisted.python.failure import Failure
 
 from twistedkv.errors import CompactedError, FutureRevisionError, InconsistentDataError, KVError
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
@@ -136,30 +134,23 @@ class MemberComparison(PeriodicTask):
     clock: IReactorTime
     interval_s: float
 
+    expected_errors = (KVError, BackendError)
+
     def __post_init__(self) -> None:
         super().__init__(self.clock, self.interval_s)
-        self._comparing: Deferred[None] = succeed(None)  # the current or last comparison
 
     def startService(self) -> None:
         if self.interval_s > 0:
             _log.info("comparing the members' data every {interval} s", interval=self.interval_s)
             super().startService()
 
-    def stopService(self) -> None:
-        """Stop comparing, and cancel a running comparison."""
-        super().stopService()
-        self._comparing.cancel()
-
-    def check(self) -> Deferred[None] | None:
+    async def check(self) -> None:
         """Compare the members if this one is the leader."""
-        if self.node.role is not Role.LEADER:
-            return None
-        self._comparing = Deferred.fromCoroutine(self.compare()).addErrback(self._failed)
-        return self._comparing
+        if self.node.role is Role.LEADER:
+            await self.compare()
 
-    def _failed(self, failure: Failure) -> None:
-        if self.running:
-            _log.warn("cannot compare the members' data: {error!r}", error=failure.value)
+    def report(self, error: BaseException) -> None:
+        _log.warn("cannot compare the members' data: {error!r}", error=error)
 
     async def compare(self) -> None:
         """Compare the members once."""

@@ -11,7 +11,6 @@ oldest ones are dropped. That leaves a gap, after which a new snapshot is taken.
 
 from __future__ import annotations
 
-import secrets
 from bisect import bisect_left
 from collections.abc import Callable, Iterator
 from typing import Final
@@ -62,7 +61,7 @@ class Shipper(PeriodicTask, Collector):
         super().__init__(member.reactor, CHECK_S)
         self._config, self._cluster, self._requests = member.config, member.cluster, member.requests
         self._applier, self._node, self._times = member.state.applier, member.wal.node, member.state.database.times
-        self._clock, self._observers = member.reactor, member.reactions.batch_observers
+        self._clock, self._reactions, self._random = member.reactor, member.reactions, member.host.random
         self._worker, self._check_snapshot = worker, check_snapshot
         self._archive = Archive(member.config.backup_dir, member.state.database.keyring)
         self._batches: list[Applied] = []  # ascending; an installed snapshot leaves a hole
@@ -79,7 +78,7 @@ class Shipper(PeriodicTask, Collector):
         """Start with the entries that are still in the log, because the last process may not have shipped them."""
         self._worker.start()
         self._note(is_late=True)
-        self._observers.append(self._note)
+        self._stop_observing = self._reactions.observe_batches(self._note)
         super().startService()
         self.check()
 
@@ -88,7 +87,7 @@ class Shipper(PeriodicTask, Collector):
         if not self.running:
             return succeed(None)
         super().stopService()
-        self._observers.remove(self._note)
+        self._stop_observing()
         self._shipping.cancel()
         self._mark()
         return Deferred.fromCoroutine(self._finish())
@@ -171,7 +170,7 @@ class Shipper(PeriodicTask, Collector):
             _, pieces = await self._worker.run(self._archive.changes, series, first - 1)
             if await self._has_other_history(pieces):
                 _log.warn("{place} has changes that this cluster lacks; starting a new series", place=self._place)
-                await propose_level(self._applier, self._requests.proposer, series=secrets.token_hex(8))
+                await propose_level(self._applier, self._requests.proposer, random=self._random, new_series=True)
                 continue
             self._compared = series
             if pieces and self._batches and (oldest := self._batches[0]).time_ms < 0:

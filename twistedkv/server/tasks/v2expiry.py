@@ -16,17 +16,19 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
+from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 
+from twistedkv.errors import KVError
 from twistedkv.pb.etcdserver_pb2 import Request
 from twistedkv.raft.messages import Role
 from twistedkv.raft.node import RaftNode
 from twistedkv.server.core.proposals import Proposer
+from twistedkv.server.waiters import DeferredWaiter
 from twistedkv.slices import SliceSize
 from twistedkv.state.v2.tree import V2Store
 from twistedkv.waiting.periodic import PeriodicTask
-from twistedkv.waiting.repeatederror import RepeatedError
 
 # etcd checks every 0.5 s; keys must be deleted within 1 s of their expiration, on a busy machine too.
 INTERVAL_S: Final = 0.25
@@ -45,36 +47,28 @@ class V2Expiry(PeriodicTask):
     wall_s: Callable[[], float]
     size: SliceSize
 
+    expected_errors = (KVError,)
+
     def __post_init__(self) -> None:
         super().__init__(self.clock, INTERVAL_S)
-        self._proposed = False  # a proposal is not applied yet
-        self._has_more = False  # it leaves expired keys for the next proposal
-        self._proposal_failure = RepeatedError()
 
-    def check(self) -> None:
-        """Propose the time if a key has expired since the last proposal."""
-        end_ns = self.tree.first_end_ns
-        if end_ns is None or self._proposed or self.node.role is not Role.LEADER:
-            return
-        now_ns = int(self.wall_s() * 1e9)
-        if now_ns >= end_ns:
-            self._proposed = True
+    async def check(self) -> None:
+        """Propose times, one after the other, until the keys that have expired are deleted."""
+        while self.node.role is Role.LEADER:
+            first_end_ns = self.tree.first_end_ns
+            now_ns = int(self.wall_s() * 1e9)
+            if first_end_ns is None or now_ns < first_end_ns:
+                return
             until_ns = self.tree.limit_expiry(self.size.items, now_ns)
-            self._has_more = until_ns < now_ns
-            request = Request(Method="SYNC", Time=until_ns)
-            self.proposer.propose_v2(request.SerializeToString(), self, leading=True)
+            await self._propose_time(until_ns)
+            if until_ns >= now_ns:  # keys that have expired meanwhile wait, and then share one entry
+                return
 
-    # --- the answer; see Waiter --------------------------------------------------------------------------
+    def report(self, error: BaseException) -> None:
+        _log.info("cannot expire keys of the v2 API: {error}", error=error)
 
-    def reply(self, _: None) -> None:
-        """The proposal was applied."""
-        self._proposed = False
-        self._proposal_failure.clear()
-        if self._has_more and self.running:
-            self.check()
-
-    def fail(self, error: BaseException) -> None:
-        """The proposal has probably failed. The next check repeats it."""
-        self._proposed = False
-        if self._proposal_failure.is_new(error):
-            _log.info("cannot expire keys of the v2 API: {error}", error=error)
+    def _propose_time(self, time_ns: int) -> Deferred[None]:
+        waiter = DeferredWaiter[None]()
+        request = Request(Method="SYNC", Time=time_ns)
+        self.proposer.propose_v2(request.SerializeToString(), waiter, leading=True)
+        return waiter.deferred

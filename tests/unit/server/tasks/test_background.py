@@ -24,6 +24,7 @@ class BackgroundTasksTests(PlayedCase):
         )
         names = [
             "cluster-version",
+            "downgrade-guard",
             "corruption-check",
             "compaction-hash-check",
             "v2-expiry",

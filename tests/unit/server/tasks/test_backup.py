@@ -66,7 +66,9 @@ class AutoBackupTests(WiredCase):
     def set_series(self, level: int = 1) -> None:
         """Give the cluster its series, as a leader does at the start."""
         member = self.leader().member
-        proposed = Deferred.fromCoroutine(propose_level(member.state.applier, member.requests.proposer, level))
+        proposed = Deferred.fromCoroutine(
+            propose_level(member.state.applier, member.requests.proposer, level, random=member.host.random)
+        )
         self.until(lambda: proposed.called)
         self.successResultOf(proposed)
 

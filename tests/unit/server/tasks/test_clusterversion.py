@@ -80,7 +80,8 @@ class ClusterVersionTests(PlayedCase):
 
     def make(self, *members: int) -> None:
         self.play(*map(started, members))
-        self.versions = BackgroundTasks(self.member).getServiceNamed("cluster-version")
+        self.tasks = BackgroundTasks(self.member)
+        self.versions = self.tasks.getServiceNamed("cluster-version")
         self.addCleanup(self.versions.stopService)
 
     def begin(self) -> list[Asked]:
@@ -242,7 +243,9 @@ class ClusterVersionTests(PlayedCase):
         """A downgrade to 3.4, which a member of etcd has started, is ended by every member at once, or later."""
         self.make(ME, B, C)
         self.lead_by(B)
-        self.versions.startService()
+        guard = self.tasks.getServiceNamed("downgrade-guard")
+        guard.startService()
+        self.addCleanup(guard.stopService)
         start = InternalRaftRequest(downgrade_info_set=DowngradeInfoSetRequest(enabled=True, ver="3.4.0"))
         self.applier.apply(start)
         (end,) = self.proposed()
@@ -296,7 +299,7 @@ class ClusterVersionTests(PlayedCase):
         self.versions.stopService()
         self.assertEqual([each.cancelled for each in asked], [True, True])
         self.assertEqual(self.member.leader_changes, [])
-        self.versions.check()
+        self.versions.check_now()
         self.assertEqual((self.peers.take(), self.proposed()), ([], []))
 
     def test_leadership_lost_before_the_check(self) -> None:
