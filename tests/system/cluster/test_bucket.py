@@ -15,7 +15,7 @@ from tests.support.servers.processes import TwistedkvProcess
 from tests.support.servers.s3 import PLACE, s3_client, start_s3
 from twistedkv.pb.rpc_pb2 import PutRequest, RangeRequest
 from twistedkv.server.backup.archive import Archive
-from twistedkv.server.backup.bucket import UPLOAD_BYTES
+from twistedkv.server.backup.bucket import UPLOAD_BYTES, Bucket
 from twistedkv.server.backup.place import BackupError
 from twistedkv.storage.encryption.streams import MAGIC
 
@@ -33,7 +33,7 @@ class BucketTests(ClusterCase):
         self.cluster = self.cluster_of(TwistedkvProcess, options=("--backup-dir", PLACE), secure=False)
         self.cluster.start()
         (member,) = self.cluster.members
-        until("there is a snapshot", lambda: bool(Archive(PLACE).backups()))
+        until("there is a snapshot", lambda: bool(Archive(Bucket(PLACE), None).backups()))
         self.cluster.ctl("put", "k", "first")
         for target in (
             ("s3://backups/manual", "--keep=1"),
@@ -41,8 +41,9 @@ class BucketTests(ClusterCase):
             ("s3://backups/a.db",),
         ):
             self.snapshot("save", *target, "--endpoints", member.endpoint)
-        self.assertEqual(len(Archive("s3://backups/manual").backups()), 1)
+        self.assertEqual(len(Archive(Bucket("s3://backups/manual"), None).backups()), 1)
         self.assertEqual(*(self.snapshot("status", f"s3://backups/{each}").split()[:5] for each in ("manual", "a.db")))
+        self.check_a_prefix_like_a_file(member.endpoint)
         self.cluster.ctl("put", "k", "second")
         self.cluster.ctl("put", "k", "mistake")
         member.stop()
@@ -62,6 +63,13 @@ class BucketTests(ClusterCase):
         self.assertIn("AWS_CA_BUNDLE", self.snapshot("list", PLACE, status=1, AWS_CA_BUNDLE=str(self.cluster.tls.ca)))
         self.check_encryption()
         self.check_large_objects()  # last, because SeaweedFS holds up large uploads in its first 15 s
+
+    def check_a_prefix_like_a_file(self, endpoint: str) -> None:
+        prefix, data = "s3://backups/etcd.db", f"--data-dir={self.directory / 'from-prefix'}"
+        self.snapshot("save", prefix, "--keep=2", "--endpoints", endpoint)
+        self.assertIn(f"Reading {prefix}/twistedkv-", self.snapshot("status", prefix))
+        self.assertIn("--at", self.snapshot("restore", "s3://backups/a.db", "--at=now", data, status=128))
+        self.assertIn("(revision 2)", self.snapshot("restore", prefix, "--at=now", data))
 
     def check_encryption(self) -> None:
         place, key = "s3://backups/secret", write_keys(self.directory / "keys", OLD)
@@ -99,7 +107,7 @@ class BucketTests(ClusterCase):
             yield from parts
             raise BackupError("the disk has failed")
 
-        archive, parts = Archive("s3://backups/large"), [os.urandom(UPLOAD_BYTES), b"end"]
+        archive, parts = Archive(Bucket("s3://backups/large"), None), [os.urandom(UPLOAD_BYTES), b"end"]
         archive.write("whole.gz", parts)
         self.assertTrue(b"".join(archive.read("whole.gz")) == b"".join(parts))
         self.assertRaises(BackupError, archive.write, "half.gz", failing())

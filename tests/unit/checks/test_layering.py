@@ -18,7 +18,7 @@ ORDER = {
     "twistedkv.storage": "backend checksums keyring columns interfaces paging previous mvcc wal sql mysql postgresql",
     "twistedkv.client": "methods awaitable transport finding kv concurrency",
     "twistedkv.server": "ids waiters metrics auth integrity versions watch persistence bootstrap "
-    "etcdfiles snapshot backup core parts peersite member builder membership lease tasks",
+    "etcdfiles snapshot core parts backup peersite member builder membership lease tasks",
 }
 PURE = "errors slices gocompat pb raft state storage.mvcc protocols.http protocols.http1 protocols.http2 protocols.grpc"
 _IMPURE = {"twisted", "sqlalchemy", "ssl", "OpenSSL", "os", "time", "socket", "threading", "random"}

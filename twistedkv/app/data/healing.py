@@ -22,7 +22,7 @@ from twistedkv.privatefiles import replace_file, sync_directory
 from twistedkv.raft import confchange
 from twistedkv.raft.confchange import Configuration
 from twistedkv.raft.messages import EntryType
-from twistedkv.server.backup.archive import Archive
+from twistedkv.server.backup.archive import Archive, place_at
 from twistedkv.storage.backend import Backend, BackendError
 from twistedkv.storage.capabilities import Capabilities
 from twistedkv.storage.wal.format import Recovered
@@ -104,7 +104,8 @@ def _advice(config: Config, wal: Recovered) -> str:
         return "restore your newest backup with `tkv snapshot restore`; this member makes none without --backup-dir"
     cluster, newest = Metadata.FromString(wal.metadata).ClusterID, ""
     try:
-        own = [each for each in Archive(str(config.backup_dir)).backups() if int(each.cluster, 16) == cluster]
+        archive = Archive(place_at(config.backup_dir), keyring=None)  # listing the backups needs no key
+        own = [each for each in archive.backups() if int(each.cluster, 16) == cluster]
         newest = f", whose newest snapshot is {own[-1].name}" if own else ""
     except Exception as error:  # a directory or a bucket; the advice matters more
         _log.warn("cannot list the backups: {error}", error=error)

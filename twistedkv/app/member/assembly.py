@@ -42,12 +42,8 @@ from twistedkv.server.metrics.metrics import Metrics
 from twistedkv.server.metrics.peers import PeerMetrics
 from twistedkv.server.metrics.v2 import V2Metrics
 from twistedkv.server.parts import Host
-from twistedkv.server.tasks.background import BackgroundTasks, peer_site
-from twistedkv.server.tasks.backup import AutoBackup
+from twistedkv.server.tasks.background import BackgroundTasks, data_tasks, peer_site
 from twistedkv.server.tasks.collector import MemberMetrics
-from twistedkv.server.tasks.encryption import KeyChanger
-from twistedkv.server.tasks.shipping import Shipper
-from twistedkv.storage.encryption.database import EncryptedBackend
 
 _log = Logger()
 
@@ -170,15 +166,13 @@ async def start_member(
         tree.add("audit-log", audit_log := AuditLogService(config.audit_log, platform.new_worker()))
         audit = Audit(metrics, applier, audit_log.write, wall_time)
         find_authors = partial(audit_log.find_authors, created_s=recorded_since_s(config.data_dir) or wall_time())
-    backup = AutoBackup(member, platform.new_worker()) if config.backup_dir else None
-    if isinstance(contents.backend, EncryptedBackend):
-        tree.add("encryption", changer := KeyChanger(member, contents.backend, platform.new_worker()))
-        metrics.include(changer)
-        if backup is not None:
-            changer.on_changed.append(backup.key_changed)
-    if backup is not None:  # before the ports, so that it stops after the last write
-        tree.add("shipping", shipper := Shipper(member, platform.new_worker(), backup.check_changes))
-        metrics.include(shipper)
+    encryption, shipping, backup = data_tasks(member, new_worker=platform.new_worker, new_place=platform.backup_place)
+    if encryption is not None:
+        tree.add("encryption", encryption)
+        metrics.include(encryption)
+    if shipping is not None:  # before the ports, so that it stops after the last write
+        tree.add("shipping", shipping)
+        metrics.include(shipping)
     clients = ClientPortsService(
         member,
         reactor,

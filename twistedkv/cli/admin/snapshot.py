@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Iterator, Mapping
-from contextlib import ExitStack, contextmanager, nullcontext
+from contextlib import ExitStack, contextmanager
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import IO, TYPE_CHECKING
@@ -35,11 +35,12 @@ from twistedkv.gocompat.sizes import size_text
 if TYPE_CHECKING:
     from twistedkv.client.transport.channel import Channel
     from twistedkv.client.transport.endpoints import Endpoint
+    from twistedkv.config.options import Config
     from twistedkv.pb.rpc_pb2 import ResponseHeader
-    from twistedkv.server.backup.replay import Rebuilt
+    from twistedkv.server.backup.archive import Fetched
+    from twistedkv.server.backup.location import Location
+    from twistedkv.server.backup.replay import Rebuilt, Restored
     from twistedkv.storage.keyring import Keyring
-
-_BUCKET = "s3://"
 
 _skip_hash_check_option = click.option(
     "--skip-hash-check", is_flag=True, help="Accept a file without a checksum, such as etcd's database."
@@ -68,21 +69,20 @@ def save(file: str, keep: Retention | None, **keys: str) -> None:
     """
     if file == STREAM and sys.stdout.isatty():
         raise CommandError("a snapshot is binary data; write it to a file or a pipe", Status.BAD_ARGUMENTS)
-    if keep is not None and not _is_place(file):
+    with file_errors(Status.INTERRUPTED):
+        location = _locate(file, wants_place=keep is not None)
+    is_place = location is not None and location.is_whole_place
+    if keep is not None and not is_place:
         raise CommandError(f"--keep requires a directory, and {file} is none", Status.BAD_ARGUMENTS)
     if keep is None and file != STREAM and Path(file).is_dir():
         advice = f"add --keep N to keep the newest N backups there, or name a file, such as {Path(file) / 'backup.db'}"
         raise CommandError(f"{file} is a directory", Status.INTERRUPTED, hint=advice)  # etcdctl's status
     keyring = keyring_from(keys)
     try:
-        if keep is not None or file.startswith(_BUCKET):
-            _save_to_place(file, keep, keyring)
-            return
-        with open_output(file) as output:
-            if keyring is None:
-                version = run_connected(lambda channel: _save_newest(channel, output))
-            else:
-                version = _save_encrypted(output, keyring)
+        if location is None:
+            _save_to_file(file, keyring)
+        else:
+            _save_to_location(location, keep, keyring)
     except BrokenPipeError:  # the reader of standard output has exited
         raise
     except OSError as error:
@@ -92,8 +92,6 @@ def save(file: str, keep: Retention | None, **keys: str) -> None:
         raise CommandError(text, Status.INTERRUPTED) from error
     except KVError as error:
         raise CommandError(error.text, Status.INTERRUPTED) from error
-    if file != STREAM and not is_device(Path(file)):  # /dev/stdout must contain only the data
-        _show_saved(file, version)
 
 
 def _retention(text: str) -> Retention:
@@ -103,68 +101,66 @@ def _retention(text: str) -> Retention:
         raise click.BadParameter(f"expected {BACKUP_KEEP.expected}") from None
 
 
-def _is_place(name: str) -> bool:
-    """Whether this names a directory or a prefix in a bucket, and not a single snapshot."""
-    return not name.endswith((".db", ".gz")) if name.startswith(_BUCKET) else name != STREAM and Path(name).is_dir()
+def _locate(name: str, *, wants_place: bool) -> Location | None:
+    """The place or the object of a bucket that an argument names; None for a file or a stream."""
+    from twistedkv.server.backup.location import locate
+
+    return None if name == STREAM else locate(name, wants_place=wants_place)
+
+
+def _save_to_file(name: str, keyring: Keyring | None) -> None:
+    with open_output(name) as output:
+        if keyring is None:
+            version = run_connected(lambda channel: _save_newest(channel, output))
+        else:
+            from twistedkv.server.backup.manual import save_encrypted, temporary_snapshot
+
+            with temporary_snapshot(None, keyring) as file:
+                version = run_connected(lambda channel: _save_newest(channel, file))
+                save_encrypted(file, output, keyring)
+    if name != STREAM and not is_device(Path(name)):  # /dev/stdout must contain only the data
+        _show_saved(name, version)
+
+
+def _save_to_location(location: Location, keep: Retention | None, keyring: Keyring | None) -> None:
+    from twistedkv.admin.servers import get_status
+    from twistedkv.server.backup.archive import Archive
+    from twistedkv.server.backup.manual import Downloaded, save_to_place, temporary_snapshot
+    from twistedkv.server.backup.place import BackupError
+
+    async def download(channel: Channel) -> tuple[ResponseHeader, str]:
+        async with channel.only(await _choose_server(channel)) as server:
+            status = await get_status(server)
+            return status.header, await _download(server, file)
+
+    archive = Archive(location.place, keyring)
+    with temporary_snapshot(location.place, keyring) as file:  # only the complete snapshot tells its series
+        began_s = datetime.now(UTC).timestamp()
+        header, version = run_connected(download)
+        done_s = datetime.now(UTC).timestamp()
+        file.flush()
+        downloaded = Downloaded(file, header.member_id, header.cluster_id, began_s, done_s)
+        with file_errors(Status.INTERRUPTED):
+            backup = save_to_place(archive, downloaded, location.name)
+    _show_saved(f"{location.place}/{backup.name}", version)
+    if keep is not None:
+        try:
+            archive.prune(backup, keep)
+        except BackupError as error:
+            raise CommandError(f"the snapshot was saved, but cleaning up failed ({error})") from error
 
 
 def _show_saved(name: str, version: str) -> None:
-    write_lines([f"Snapshot saved at {name}", *([f"Server version {version}"] if version else ())])
+    lines = [f"Snapshot saved at {name}"]
+    if version:
+        lines.append(f"Server version {version}")
+    write_lines(lines)
 
 
 async def _save_newest(channel: Channel, file: IO[bytes]) -> str:
     """Write a snapshot of the server with the newest data to ``file``, and return the server's version."""
     async with channel.only(await _choose_server(channel)) as server:
         return await _download(server, file)
-
-
-def _save_encrypted(output: IO[bytes], keyring: Keyring) -> str:
-    from twistedkv.server.backup.place import parts_of
-    from twistedkv.storage.encryption.scratch import temporary_file
-    from twistedkv.storage.encryption.streams import sealed_stream
-
-    with temporary_file(is_encrypted=True) as file:
-        version = run_connected(lambda channel: _save_newest(channel, file))
-        file.seek(0)
-        output.writelines(sealed_stream(keyring, parts_of(file), {}))
-    return version
-
-
-def _save_to_place(where: str, keep: Retention | None, keyring: Keyring | None) -> None:
-    """Add a snapshot with the name of an automatic backup to a place, or save it as one object of a bucket."""
-    from twistedkv.admin.servers import get_status
-    from twistedkv.server.backup.archive import Archive, Backup
-    from twistedkv.server.backup.place import BackupError, parts_of
-    from twistedkv.server.etcdfiles.saved import revision_of
-    from twistedkv.server.snapshot.load import open_etcd_file
-    from twistedkv.storage.encryption.scratch import temporary_file
-
-    async def download(channel: Channel) -> tuple[ResponseHeader, str]:
-        async with channel.only(await _choose_server(channel)) as server:
-            return (await get_status(server)).header, await _download(server, file)
-
-    folder, _, name = (where, "", "") if _is_place(where) else where.rpartition("/")
-    # The name has the series, which only the complete snapshot tells.
-    with temporary_file(keyring is not None, None if where.startswith(_BUCKET) else where) as file:
-        taken_s = datetime.now(UTC).timestamp()
-        header, version = run_connected(download)
-        done_s = datetime.now(UTC).timestamp()
-        file.flush()
-        with file_errors(Status.INTERRUPTED), open_etcd_file(Path(f"/dev/fd/{file.fileno()}")) as saved:
-            archive = Archive(folder, keyring)
-            ids = f"{header.member_id:x}", f"{header.cluster_id:x}"
-            backup = Backup(taken_s, revision_of(saved), name, *ids, saved.series)
-            file.seek(0)
-            if name:
-                archive.write(name, parts_of(file))
-            else:
-                backup = archive.add(backup, parts_of(file), saved.index, done_s)
-    _show_saved(f"{archive.place}/{backup.name}", version)
-    if keep is not None:
-        try:
-            archive.prune(backup, keep)
-        except BackupError as error:
-            raise CommandError(f"the snapshot was saved, but cleaning up failed ({error})") from error
 
 
 async def _choose_server(channel: Channel) -> Endpoint:
@@ -204,11 +200,11 @@ def list_spans(place: str) -> None:
 
     Any moment within a span can be restored. A restored cluster begins a new series.
     """
-    from twistedkv.server.backup.archive import Archive
+    from twistedkv.server.backup.archive import Archive, place_at
     from twistedkv.server.backup.spans import spans_of
 
     with file_errors():
-        spans = spans_of(Archive(place))
+        spans = spans_of(Archive(place_at(place), keyring=None))  # listing the backups needs no key
     if not spans:
         raise CommandError(f"{place} has no backups", hint="check the name: it is the members' --backup-dir")
     rows, values = [], []
@@ -218,7 +214,7 @@ def list_spans(place: str) -> None:
             name: {"timeMs": moment.time_ms, "revision": moment.revision, "index": moment.last}
             for name, moment in (("from", span.start), ("to", span.end))
         }
-        values.append({"series": span.series, **ends, "snapshots": [backup.name for _, backup in span.snapshots]})
+        values.append({"series": span.series, **ends, "snapshots": [each.backup.name for each in span.snapshots]})
     lines = ["series {}: {} to {}, snapshots: {}".format(*row) for row in rows]
     show(None, lines, values, table=(("series", "from", "to", "snapshots"), rows))
 
@@ -237,10 +233,10 @@ def snapshot_status(file: str, skip_hash_check: bool, **keys: str) -> None:
     from twistedkv.server.snapshot.load import open_etcd_file
     from twistedkv.server.snapshot.restore import try_restore
 
-    with file_errors(), snapshot_input(file, keyring_from(keys)) as path, progress("Reading") as report:
+    with file_errors(), snapshot_input(file, keyring_from(keys)) as fetched, progress("Reading") as report:
         if not skip_hash_check:
-            verify_checksum(path, report)
-        with open_etcd_file(path) as opened:
+            verify_checksum(fetched.path, report)
+        with open_etcd_file(fetched.path) as opened:
             found = snapshot_status(opened, report)
             try_restore(opened, report)
     _show_row(
@@ -302,7 +298,11 @@ def restore(
         raise CommandError("--mark-compacted required if --bump-revision > 0", Status.BAD_ARGUMENTS)
     if sum(each is not None for each in (at, rev, index)) > 1:
         raise CommandError("use only one of --at, --rev and --index", Status.BAD_ARGUMENTS)
-    if (at is not None or rev or index or series) and not _is_place(file):
+    wants_moment = at is not None or bool(rev or index or series)
+    with file_errors():
+        location = _locate(file, wants_place=wants_moment)
+    place = location.place if location is not None and location.is_whole_place else None
+    if wants_moment and place is None:
         text = f"--at, --rev, --index and --series require a directory or s3://BUCKET/PREFIX, and {file} is none"
         raise CommandError(text, Status.BAD_ARGUMENTS)
     from twistedkv.app.data.offline import restore_member
@@ -310,43 +310,43 @@ def restore(
     from twistedkv.server.backup.archive import Archive
     from twistedkv.server.backup.replay import rebuilt
     from twistedkv.server.backup.spans import Target
-    from twistedkv.storage.wal.files import WAL
 
     options = {name.replace("_", "-"): value for name, value in flags.items() if value}
     options |= {"allow-plaintext": "true", "log-in-storage": str(log_in_storage)}
-    target, found = Target(None if at is None else _time_ms(at), rev, index), None
+    target = Target(time_ms=None if at is None else _time_ms(at), revision=rev, last=index)
+    restored = None
+    source: Fetched | Rebuilt
     with file_errors(), ExitStack() as opened:
         config = load_config(options, {})
-        keyring, authority = keyring_from(flags), dict[str, str]()
-        if _is_place(file):
-            archive = Archive(file, keyring)
-            authority = archive.authority
+        keyring = keyring_from(flags)
+        if place is None:
+            source = opened.enter_context(_opened(file, location, keyring))
+        else:
             with progress("Replaying") as report:
-                found = opened.enter_context(rebuilt(archive, target, series, config, report))
-            # Members that were restored to different moments get different cluster IDs, and so refuse each other.
-            token = f"{config.initial_cluster_token}-{found.series}-{found.moment.last or found.moment.time_ms}"
+                source = opened.enter_context(rebuilt(Archive(place, keyring), target, series, config, report))
+            restored = source.restored
+            token = _token_for(config.initial_cluster_token, restored)
             config = load_config(options | {"initial-cluster-token": token}, {})
-        path = found.path if found else opened.enter_context(snapshot_input(file, keyring, authority))
         report = opened.enter_context(progress("Restoring"))
         restore_member(
             config,
-            path,
+            source.path,
             Path(wal_dir) if wal_dir else None,
-            check_hash=not (skip_hash_check or found),
+            check_hash=not skip_hash_check and restored is None,  # rebuilt() has verified its snapshot
             bump_revision=bump_revision,
             progress=report,
-            authority=authority,
+            authority=source.authority,
         )
-    start = "" if WAL.exists(config.wal_directory) else f"; start the member with --wal-dir={wal_dir}"
-    if log_in_storage:
-        start = "; start the member with --log-in-storage"
-    click.echo(f"Restored {file if file.startswith(_BUCKET) else Path(file)} to {config.data_dir}{start}", err=True)
-    if found:
-        _show_moment(found)
+    _show_restored(file, config, wal_dir)
+    if restored is not None:
+        _show_moment(restored)
     if keyring is not None:
-        text = "The CA was restored, so clients keep their certificates."
-        lacking = "This snapshot has no CA. If clients are to keep their certificates, copy pki from an old member."
-        click.echo(text if authority else lacking, err=True)
+        _show_authority(is_restored=bool(source.authority))
+
+
+def _token_for(token: str, restored: Restored) -> str:
+    """Members that were restored to different moments get different cluster IDs, and so refuse each other."""
+    return f"{token}-{restored.series}-{restored.moment.last or restored.moment.time_ms}"
 
 
 def _time_ms(text: str) -> int:
@@ -358,12 +358,31 @@ def _time_ms(text: str) -> int:
         raise CommandError(f"--at: {error}", Status.BAD_ARGUMENTS) from None
 
 
-def _show_moment(found: Rebuilt) -> None:
-    same = f"--series {found.series} {found.moment.option}"
-    click.echo(f"The data is as of {found.moment}. For other members, use: {same}", err=True)
-    if found.is_vague:
+def _show_restored(name: str, config: Config, wal_dir: str | None) -> None:
+    from twistedkv.server.backup.bucket import SCHEME
+    from twistedkv.storage.wal.files import WAL
+
+    text = f"Restored {name if name.startswith(SCHEME) else Path(name)} to {config.data_dir}"
+    if config.log_in_storage:
+        text += "; start the member with --log-in-storage"
+    elif not WAL.exists(config.wal_directory):
+        text += f"; start the member with --wal-dir={wal_dir}"
+    click.echo(text, err=True)
+
+
+def _show_moment(restored: Restored) -> None:
+    same = f"--series {restored.series} {restored.moment.option}"
+    click.echo(f"The data is as of {restored.moment}. For other members, use: {same}", err=True)
+    if restored.is_vague:
         text = "The next changes were shipped after a restart, without their exact times; --rev can restore them."
         click.echo(text, err=True)
+
+
+def _show_authority(is_restored: bool) -> None:
+    text = "This snapshot has no CA. If clients are to keep their certificates, copy pki from an old member."
+    if is_restored:
+        text = "The CA was restored, so clients keep their certificates."
+    click.echo(text, err=True)
 
 
 @click.command(cls=Command, example="hashkv backup.db")
@@ -376,7 +395,7 @@ def hashkv(file: str, rev: int, **keys: str) -> None:
     from twistedkv.server.etcdfiles.saved import hash_kv_of
     from twistedkv.server.snapshot.load import open_etcd_file
 
-    with file_errors(), snapshot_input(file, keyring_from(keys)) as path, open_etcd_file(path) as opened:
+    with file_errors(), snapshot_input(file, keyring_from(keys)) as fetched, open_etcd_file(fetched.path) as opened:
         found = hash_kv_of(opened, rev)
     _show_row(
         ("hash", "hash", "Hash", found.hash, str(found.hash)),
@@ -414,56 +433,27 @@ def keyring_from(options: Mapping[str, str]) -> Keyring | None:
 
 
 @contextmanager
-def snapshot_input(
-    name: str, keyring: Keyring | None = None, authority: dict[str, str] | None = None
-) -> Iterator[Path]:
-    """The path of the plain snapshot in a file, an object, standard input (``-``), or of the newest one in a place.
-
-    Args:
-        authority: gets the files of the CA in an encrypted snapshot.
-    """
-    from twistedkv.server.backup.archive import Archive
-    from twistedkv.server.backup.replay import fetched
-    from twistedkv.server.etcdfiles.packed import unpacked
-
-    if _is_place(name) or name.startswith(_BUCKET):
-        folder, _, newest = (name, "", "") if _is_place(name) else name.rpartition("/")
-        archive = Archive(folder, keyring)
-        archive.authority = {} if authority is None else authority
-        if not newest:
-            if not (backups := archive.backups()):
-                raise CommandError(f"{archive.place} has no snapshot")
-            newest = backups[-1].name
-            click.echo(f"Reading {archive.place}/{newest}", err=True)
-        with fetched(archive, newest, lambda done, total: None) as path, _database_errors(path):
-            yield path
-        return
-    opened = nullcontext(sys.stdin.buffer) if name == STREAM else open(name, "rb")  # noqa: SIM115 - closed below
-    with (
-        opened as file,
-        unpacked(file, "the input" if name == STREAM else name, keyring, authority) as path,
-        _database_errors(path),
-    ):
-        yield path
+def snapshot_input(name: str, keyring: Keyring | None) -> Iterator[Fetched]:
+    """The plain snapshot in a file, an object or standard input (``-``), or the newest one in a place."""
+    with _opened(name, _locate(name, wants_place=False), keyring) as fetched:
+        yield fetched
 
 
 @contextmanager
-def _database_errors(path: Path) -> Iterator[None]:
-    """Add to an error about the checksum what is wrong with the database, for example that it is truncated."""
-    from twistedkv.server.etcdfiles.database import SnapshotDamagedError
-    from twistedkv.server.etcdfiles.saved import snapshot_status
-    from twistedkv.server.snapshot.load import open_etcd_file
+def _opened(name: str, location: Location | None, keyring: Keyring | None) -> Iterator[Fetched]:
+    from twistedkv.server.backup.manual import newest_in, snapshot_at, snapshot_in
 
-    try:
-        yield
-    except SnapshotDamagedError as error:
-        try:
-            with open_etcd_file(path) as file:
-                snapshot_status(file, lambda done, total: None)
-        except SnapshotDamagedError as fault:
-            if str(fault) not in str(error):
-                raise SnapshotDamagedError(f"{error}; {fault}") from None
-        raise
+    if location is not None and location.is_whole_place:
+        location = newest_in(location.place)
+        click.echo(f"Reading {location.place}/{location.name}", err=True)
+    with ExitStack() as opened:
+        if location is not None:
+            yield opened.enter_context(snapshot_at(location, keyring))
+        elif name == STREAM:
+            yield opened.enter_context(snapshot_in(sys.stdin.buffer, "the input", keyring))
+        else:
+            file = opened.enter_context(open(name, "rb"))
+            yield opened.enter_context(snapshot_in(file, name, keyring))
 
 
 @contextmanager

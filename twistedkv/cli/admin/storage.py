@@ -82,8 +82,7 @@ def import_data(
         elif Path(source).is_dir():
             import_member(config, Path(source), log, report)
         else:
-            authority: dict[str, str] = {}
-            with snapshot_input(source, keyring_from(keys), authority) as path:
+            with snapshot_input(source, keyring_from(keys)) as (path, authority):
                 restore_member(
                     config, path, log, check_hash=True, bump_revision=0, progress=report, authority=authority
                 )

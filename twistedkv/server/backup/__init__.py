@@ -1,5 +1,14 @@
 """Backups in a directory or a bucket: snapshots, the changes between them, and the state at any moment.
 
-Everything here blocks. :mod:`twistedkv.server.tasks.backup` and :mod:`twistedkv.server.tasks.shipping` decide when a
-member writes what, and call this package on threads of their own.
+From the bottom up:
+
+- ``place`` and ``bucket`` store named objects. ``names`` says what the objects are called, and ``archive`` compresses
+  and encrypts them. ``retention`` decides which ones to delete, and ``changes`` is the format of the changes.
+- ``spans`` finds the objects for a moment, and ``replay`` restores that moment.
+- ``location`` and ``manual`` save and read the snapshots that commands name.
+- ``automatic`` and ``shipping`` are the two tasks of a member with ``--backup-dir``. ``backlog`` has the changes that
+  wait to be shipped.
+
+The tasks and the backlog run on the reactor's thread. Whatever uses a place blocks, so the tasks call it on threads of
+their own.
 """

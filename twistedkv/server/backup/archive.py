@@ -1,85 +1,53 @@
-"""The objects in a place: how they are named, written, read and deleted.
+"""Writes, lists, reads and deletes the backups in a place, with compression and encryption.
 
-A snapshot's name is like ``twistedkv-20261224T050000Z-r1234-8e9e05c52164694d-cdf818194e3a8c32-5be1f0a29c7d3e48.db``:
-time in UTC, revision, the IDs of the member and its cluster, as ``endpoint status`` prints them, and the cluster's
-series. So names sort by time. It has the format of ``snapshot save``; in a bucket, it is compressed, as ``.db.gz``.
-
-Several clusters can share a place. Their IDs follow from their URLs and are often equal, but the series is random
-(:mod:`twistedkv.state.cluster.levels`). Backups of etcd and of earlier releases have none. Their cluster is unknown,
-so a cluster with a series neither counts nor deletes them.
-
-The folder ``changes/SERIES`` has the *pieces* of the log, and for each snapshot an empty object, its *base*, whose name
-says where in the log the snapshot is. So the names alone tell what can be restored.
+:mod:`twistedkv.server.backup.names` describes the objects.
 """
 
 from __future__ import annotations
 
-import re
 import zlib
-from collections.abc import Iterable, Iterator
-from contextlib import suppress
-from datetime import UTC, datetime
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import IO, Final, NamedTuple
 
 from twistedkv.config.types import Retention
 from twistedkv.server.backup.bucket import SCHEME, Bucket
+from twistedkv.server.backup.names import (
+    BEFORE_BASES,
+    COMPRESSED,
+    Backup,
+    Base,
+    Piece,
+    Taken,
+    before_pieces,
+    folder_of,
+)
 from twistedkv.server.backup.place import INCOMPLETE, PART_BYTES, BackupError, Directory, Place, explained
+from twistedkv.server.backup.retention import select_snapshots, surplus_changes
+from twistedkv.storage.encryption.scratch import temporary_file
 from twistedkv.storage.encryption.streams import AUTHORITY_FILES, opened_stream, sealed_stream
 from twistedkv.storage.keyring import Keyring, MissingKeyError
 
-_TIME: Final = "%Y%m%dT%H%M%SZ"
-_SNAPSHOT: Final = re.compile(
-    r"twistedkv-(\d{8}T\d{6}Z)-r(\d{1,19})-([0-9a-f]{1,16})-([0-9a-f]{1,16})(?:-([0-9a-f]{16}))?"
-    r"(\.db(?:\.gz)?)(?:\.part)?"
-)
-_PIECE: Final = re.compile(r"(\d{20})-(\d+)-r(\d+)-t(\d+)-([0-9a-f]{8})-([0-9a-f]{1,16})\.gz(?:\.part)?")
-_BASE: Final = re.compile(r"base-(\d+)-t(\d+)-(.+)")
-_COMPRESSED: Final = ".gz"
 _GZIP: Final = 31  # zlib's wbits for that format, which has a CRC-32
+_STORE: Final = 0  # zlib's level without compression
+_FAST: Final = 1  # zlib's fastest level with compression
 _SAMPLE_BYTES: Final = 16 << 10
-_HOUR_S, _DAY_S, _WEEK_S = 3600, 86_400, 7 * 86_400
-_MONDAY_S: Final = 4 * _DAY_S  # the first one in 1970
+_WORTHWHILE: Final = 0.8  # a part is compressed if a sample of it shrinks below this share of its size
 
 
-class Backup(NamedTuple):
-    """A snapshot in the place. Backups sort by time."""
+class Changes(NamedTuple):
+    """The content of the folder of a series. Both lists ascend."""
 
-    taken_s: float  # since 1970
-    revision: int
-    name: str
-    member: str
-    cluster: str
-    series: str  # empty if the name has none
+    bases: list[Base]
+    pieces: list[Piece]
 
 
-class Base(NamedTuple):
-    """The position of a snapshot in the log."""
+class Fetched(NamedTuple):
+    """A snapshot in a temporary file."""
 
-    last: int  # index of its last entry
-    time_ms: int  # since 1970; it has no later change
-    snapshot: str  # the name
-
-    @property
-    def name(self) -> str:
-        """In the folder of the series."""
-        return f"base-{self.last}-t{self.time_ms}-{self.snapshot}"
-
-
-class Piece(NamedTuple):
-    """Consecutive entries of the log; see :mod:`twistedkv.server.backup.changes`. Pieces may overlap."""
-
-    last: int  # index, inclusive
-    first: int
-    revision: int  # after the last entry
-    time_ms: int  # of the last entry
-    checksum: int  # of the last entry, by which a member recognizes its own history
-    member: int  # that wrote it
-
-    @property
-    def name(self) -> str:
-        """In the folder of the series. Names sort by ``last``."""
-        return f"{self.last:020}-{self.first}-r{self.revision}-t{self.time_ms}-{self.checksum:08x}-{self.member:x}.gz"
+    path: Path
+    authority: dict[str, str]  # the files of the CA by their names; only an encrypted snapshot can have them
 
 
 def place_at(where: str) -> Place:
@@ -88,162 +56,160 @@ def place_at(where: str) -> Place:
 
 
 class Archive:
-    """The backups in a directory, or at an ``s3://`` URL. Other objects there are ignored.
+    """The backups in a place. Other objects there are ignored.
 
-    All methods raise :class:`BackupError`.
+    All methods block, and raise :class:`BackupError`.
 
     Args:
-        keyring: encrypts what is written. Objects without encryption can still be read.
+        keyring: encrypts what is written; None for no encryption. Objects without encryption can always be read.
         certificates: the directory with the CA that encrypted snapshots include.
     """
 
-    def __init__(self, where: str, keyring: Keyring | None = None, certificates: Path | None = None) -> None:
+    def __init__(self, place: Place, keyring: Keyring | None, certificates: Path | None = None) -> None:
+        self.place = place
         self.keyring = keyring
-        self.authority: dict[str, str] = {}  # the files of the CA in the snapshot that was read last
         self._certificates = certificates
-        self.place: Place = place_at(where)
-        self._ending = ".db" + (_COMPRESSED if where.startswith(SCHEME) else "")
 
-    # --- the content of every object passes through these two methods -------------------------------------
+    # --- the content of objects --------------------------------------------------------------------------
 
     def write(self, name: str, parts: Iterable[bytes], reread: bool = True) -> None:
         """Store an object, compressed if its name says so, and then encrypted; see :meth:`Place.write`."""
-        parts = _compressed(parts) if name.endswith(_COMPRESSED) else parts
+        if name.endswith(COMPRESSED):
+            parts = _compressed(parts)
         if self.keyring is not None:
-            parts = sealed_stream(self.keyring, parts, self._read_authority() if _SNAPSHOT.fullmatch(name) else {})
+            is_snapshot = Backup.named(name) is not None
+            authority = self._own_authority() if is_snapshot else {}
+            parts = sealed_stream(self.keyring, parts, authority)
         self.place.write(name, parts, reread)
 
-    def read(self, name: str) -> Iterator[bytes]:
-        """The content that :meth:`write` was given. Damage may show only after the last part."""
-        parts = opened_stream(self.keyring, self.place.read(name), f"{self.place}/{name}", self.authority)
+    def read(self, name: str, authority: dict[str, str] | None = None) -> Iterator[bytes]:
+        """The content that :meth:`write` was given. Damage may show only after the last part.
+
+        Args:
+            authority: gets the files of the CA, if the object has them.
+        """
+        path = f"{self.place}/{name}"
+        parts = opened_stream(self.keyring, self.place.read(name), path, {} if authority is None else authority)
+        if name.endswith(COMPRESSED):
+            parts = _decompressed(parts)
         try:
-            yield from _decompressed(parts) if name.endswith(_COMPRESSED) else parts
+            yield from parts
         except MissingKeyError as error:
             raise BackupError(str(error)) from error
         except (zlib.error, ValueError) as error:
-            raise BackupError(f"{self.place}/{name} is damaged: {error}") from error
+            raise BackupError(f"{path} is damaged: {error}") from error
 
-    def _read_authority(self) -> dict[str, str]:
-        """Nothing if the member has no CA of its own, or lacks its key."""
-        if (home := self._certificates) is not None:
-            with explained(home), suppress(FileNotFoundError):
-                return {name: (home / name).read_text("latin-1") for name in AUTHORITY_FILES}
+    @contextmanager
+    def fetched(self, name: str, progress: Callable[[int, int], None]) -> Iterator[Fetched]:
+        """The content of a snapshot in a temporary file without a name.
+
+        Raises:
+            OSError: that file cannot be written.
+        """
+        authority: dict[str, str] = {}
+        with temporary_file(is_encrypted=self.keyring is not None) as file:
+            for part in self.read(name, authority):
+                file.write(part)
+                progress(file.tell(), 0)
+            yield Fetched(path_of(file), authority)
+
+    def _own_authority(self) -> dict[str, str]:
+        """The files of the member's CA; none if it has no CA of its own, or lacks the CA's key."""
+        if self._certificates is not None:
+            with explained(self._certificates), suppress(FileNotFoundError):
+                return {name: (self._certificates / name).read_text("latin-1") for name in AUTHORITY_FILES}
         return {}
 
     # --- snapshots and changes ---------------------------------------------------------------------------
 
-    def backups(self) -> list[Backup]:
-        """The complete snapshots of all clusters, oldest first."""
-        return [each for each in self._snapshots() if not each.name.endswith(INCOMPLETE)]
-
-    def add(self, backup: Backup, parts: Iterable[bytes], index: int, done_s: float) -> Backup:
-        """Store a snapshot, and return it with its name.
+    def add(self, taken: Taken, parts: Iterable[bytes]) -> Backup:
+        """Store a snapshot and its base.
 
         Args:
             parts: the database and its SHA-256.
-            index: of its last entry.
-            done_s: a time at which it had been taken.
         """
-        time = datetime.fromtimestamp(backup.taken_s, UTC).strftime(_TIME)
-        words = ("twistedkv", time, f"r{backup.revision}", backup.member, backup.cluster, backup.series)
-        name = "-".join(filter(None, words)) + self._ending
-        self.write(name, parts)
-        if backup.series:
-            self.place.write(folder_of(backup.series) + Base(index, int(done_s * 1000), name).name, (), reread=False)
-        return backup._replace(name=name, taken_s=int(backup.taken_s))
+        backup = taken.as_backup(is_compressed=self.place.wants_compression)
+        self.write(backup.name, parts)
+        if taken.series:
+            base = Base(last=taken.last, time_ms=int(taken.done_s * 1000), snapshot=backup.name)
+            self.place.write(folder_of(taken.series) + base.name, (), reread=False)
+        return backup
 
-    def changes(self, series: str, first: int = 0) -> tuple[list[Base], list[Piece]]:
-        """The bases of a series, and its pieces that end at the index ``first`` or later. Both ascend."""
-        names = self.place.names(folder_of(series), f"{first:020}" if first else "") if series else []
-        names = [name for name in names if not name.endswith(INCOMPLETE)]
-        bases = [Base(int(found[1]), int(found[2]), found[3]) for found in map(_BASE.fullmatch, names) if found]
-        return sorted(bases), list(filter(None, map(_piece, names)))
+    def backups(self) -> list[Backup]:
+        """The complete snapshots of all clusters, oldest first."""
+        return [each for each in self._snapshots() if each.is_complete]
+
+    def changes(self, series: str) -> Changes:
+        """All bases and pieces of a series."""
+        return self._changes(series, after="")
+
+    def pieces(self, series: str, reaching: int) -> list[Piece]:
+        """The pieces of a series that end at the index ``reaching`` or later, ascending."""
+        return self._changes(series, after=before_pieces(reaching)).pieces
 
     def bases(self, series: str) -> list[Base]:
-        """Like :meth:`changes`, without listing the pieces."""
-        return self.changes(series, 10**19)[0]
+        """The bases of a series, ascending. This does not list the pieces, of which there may be thousands."""
+        return self._changes(series, after=BEFORE_BASES).bases
 
-    def delete_incomplete(self, member: str, series: str) -> None:
-        """Delete the incomplete snapshots of a member. Call this before it writes the first one."""
+    def _snapshots(self) -> list[Backup]:
+        """All snapshots, also the incomplete ones, oldest first."""
+        found = [each for each in map(Backup.named, self.place.names()) if each is not None]
+        # A snapshot with the other ending is a copy that somebody has packed or unpacked.
+        return sorted(each for each in found if each.is_compressed == self.place.wants_compression)
+
+    def _changes(self, series: str, after: str) -> Changes:
+        listed = self.place.names(folder_of(series), after) if series else []
+        names = [name for name in listed if not name.endswith(INCOMPLETE)]
+        bases = [each for each in map(Base.named, names) if each is not None]
+        pieces = [each for each in map(Piece.named, names) if each is not None]
+        return Changes(sorted(bases), pieces)
+
+    # --- deleting ----------------------------------------------------------------------------------------
+
+    def delete_incomplete(self, member_id: int, series: str) -> None:
+        """Delete the incomplete snapshots of a member. Call this before the member writes its first one."""
         for each in self._snapshots():
-            if each.name.endswith(INCOMPLETE) and (each.member, each.series) == (member, series):
+            is_own = each.member == f"{member_id:x}" and each.series == series
+            if is_own and not each.is_complete:
                 self.place.delete(each.name)
 
     def prune(self, newest: Backup, keep: Retention) -> None:
-        """Delete what the series of ``newest`` no longer needs. Raises the first error after all else is done.
-
-        Backups with a later time stay: the clock was wrong when they were written, or is wrong now.
-        """
-        found, own, surplus = self._snapshots(), [], []
-        for each in found:
-            if each.cluster != newest.cluster:
-                continue
-            if not each.name.endswith(INCOMPLETE):
-                own += [each] if each.series == newest.series and each <= newest else []
-            elif each.taken_s < newest.taken_s - _DAY_S:  # its process was killed
-                surplus.append(each.name)
-        recent = {*own[-keep.newest :], *_last_of_each(own, _HOUR_S, keep.hours)}
-        kept = {*recent, *_last_of_each(own, _DAY_S, keep.days), *_last_of_each(own, _WEEK_S, keep.weeks)}
-        surplus += [each.name for each in own if each not in kept]
+        """Delete what the series of ``newest`` no longer needs. Raises the first error after all else is done."""
+        snapshots = self._snapshots()
+        selection = select_snapshots(snapshots, newest, keep)
+        surplus = list(selection.surplus)
         if newest.series:
-            remaining = {each.name for each in found}.difference(surplus)
-            surplus += self._surplus_changes(newest, {each.name for each in recent}, remaining)
+            folder = folder_of(newest.series)
+            surplus += [folder + name for name in surplus_changes(self.place.names(folder), newest, selection)]
         errors = []
         for name in surplus:
             try:
                 self.place.delete(name)
             except BackupError as error:
                 errors.append(error)
-                if len(errors) > len(own):  # the place is down, and thousands of attempts would take hours
-                    break
+            if len(errors) > len(snapshots):  # the place is down, and thousands of attempts would take hours
+                break
         if errors:
             raise errors[0]
 
-    def _surplus_changes(self, newest: Backup, recent: set[str], remaining: set[str]) -> list[str]:
-        """The bases of deleted snapshots, and the pieces before all recent ones."""
-        folder = folder_of(newest.series)
-        bases = self.bases(newest.series)
-        # Not those of later snapshots, which another member may have written just now.
-        gone = [each.name for each in bases if each.snapshot not in remaining and each.snapshot < newest.name]
-        needed = min((each.last for each in bases if each.snapshot in recent), default=0)
-        # The last piece before a base stays, so that members can tell that the log has arrived up to there.
-        old = [name for name in self.place.names(folder) if (piece := _piece(name)) and piece.last <= needed][:-1]
-        return [folder + name for name in (*gone, *old)]
 
-    def _snapshots(self) -> list[Backup]:
-        found = []
-        for match in filter(None, map(_SNAPSHOT.fullmatch, self.place.names())):
-            time, revision, member, cluster, series, ending = match.groups("")
-            if ending != self._ending:  # a copy that somebody has packed or unpacked
-                continue
-            try:
-                taken_s = datetime.strptime(time, _TIME).replace(tzinfo=UTC).timestamp()
-            except ValueError:  # not a date
-                continue
-            found.append(Backup(taken_s, int(revision), match[0], member, cluster, series))
-        return sorted(found)
+def path_of(file: IO[bytes]) -> Path:
+    """A path by which all that was written to a file without a name can be read."""
+    file.flush()
+    return Path(f"/dev/fd/{file.fileno()}")
 
 
-def folder_of(series: str) -> str:
-    """The folder with the changes of a series."""
-    return f"changes/{series}/"
-
-
-def _piece(name: str) -> Piece | None:
-    found = _PIECE.fullmatch(name)
-    return found and Piece(*map(int, found.groups(), (10, 10, 10, 10, 16, 16)))
-
-
-def _last_of_each(backups: list[Backup], period_s: int, count: int) -> list[Backup]:
-    """The newest backup in each of the last ``count`` periods that have one."""
-    return list({(each.taken_s - _MONDAY_S) // period_s: each for each in backups}.values())[::-1][:count]
+def no_progress(done: int, total: int) -> None:
+    """For callers that show no progress."""
 
 
 def _compressed(parts: Iterable[bytes]) -> Iterator[bytes]:
     """Each part as a gzip member. What hardly shrinks, such as encrypted values, is only stored, to save CPU time."""
     for part in parts:
-        sample = part[len(part) // 2 : len(part) // 2 + _SAMPLE_BYTES]
-        yield zlib.compress(part, int(len(zlib.compress(sample, 1)) < 0.8 * len(sample)), _GZIP)
+        middle = len(part) // 2
+        sample = part[middle : middle + _SAMPLE_BYTES]
+        shrinks = len(zlib.compress(sample, _FAST)) < _WORTHWHILE * len(sample)
+        yield zlib.compress(part, _FAST if shrinks else _STORE, _GZIP)
 
 
 def _decompressed(parts: Iterable[bytes]) -> Iterator[bytes]:

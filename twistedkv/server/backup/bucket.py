@@ -51,10 +51,12 @@ class Bucket:
         BackupError: the URL has no bucket or an unusable prefix, or boto3 is not installed.
     """
 
+    wants_compression = True
+
     def __init__(self, url: str) -> None:
         self._bucket, _, prefix = url.removeprefix(SCHEME).rstrip("/").partition("/")
-        self._prefix = prefix and f"{prefix}/"
-        if not re.fullmatch(r"[\w.-]+", self._bucket):  # not repeated, because it may have a password
+        self._prefix = f"{prefix}/" if prefix else ""
+        if not re.fullmatch(r"[\w.-]+", self._bucket):  # the message leaves the URL out, which may have a password
             raise BackupError("a bucket is named as s3://BUCKET/PREFIX; keys and endpoint are in AWS's variables")
         if prefix and {"", ".", ".."} & set(prefix.split("/")):  # some servers would store objects, but never list them
             raise BackupError(f'the prefix of {self} has "//", "." or ".." in it; leave that out')
@@ -70,7 +72,8 @@ class Bucket:
         with self._explained():
             lister = self._client.get_paginator("list_objects_v2")
             pages = lister.paginate(Bucket=self._bucket, Prefix=prefix, Delimiter="/", **start)
-            return sorted(each["Key"].removeprefix(prefix) for page in pages for each in page.get("Contents", ()))
+            keys = [each["Key"] for page in pages for each in page.get("Contents", ())]
+        return sorted(key.removeprefix(prefix) for key in keys)
 
     def size(self, name: str) -> int | None:
         key = self._prefix + name
@@ -87,7 +90,8 @@ class Bucket:
                 if len(body) >= UPLOAD_BYTES:
                     yield _with_checksum(body)
                     body = bytearray()
-                digest.update(part if reread else b"")
+                if reread:
+                    digest.update(part)
                 body += part
             yield _with_checksum(body)
 
@@ -155,13 +159,17 @@ class Bucket:
         try:
             yield
         except Exception as error:
-            code, text = type(error).__name__, _VARYING.sub(r"\1", str(error))
-            if isinstance(answer := getattr(error, "response", None), dict) and (found := answer.get("Error")):
-                code = found.get("Code") or code
-                text = f"{(found.get('Message') or 'refused').rstrip('.')} ({code})"
+            code = type(error).__name__
+            text = _VARYING.sub(r"\1", str(error))
+            response = getattr(error, "response", None)
+            refusal = response.get("Error") if isinstance(response, dict) else None
+            if refusal:
+                code = refusal.get("Code") or code
+                message = refusal.get("Message") or "refused"
+                text = f"{message.rstrip('.')} ({code})"
             advice = _ADVICE.get(code, "check the server, AWS_ENDPOINT_URL, AWS_REGION and the credentials")
             if advice == _KEYS or code == "AccessDenied":
-                vars(self).pop("_client", None)  # it never looks for keys again, even if it has found none
+                vars(self).pop("_client", None)  # a client never looks for keys again, even if it has found none
             raise BackupError(f"{self}: {text}; {advice}") from error
 
 

@@ -1,8 +1,15 @@
 """The format of a piece: committed entries of the Raft log, each with its time.
 
-A piece is a line of JSON, then a record of fixed size for each entry, and then the data of all entries. Entries are
-stored instead of their effects, because the one :class:`~twistedkv.state.apply.Applier` turns them into every kind of
-state, and because a member has them encoded already.
+A piece is a line of JSON, then a record of fixed size for each entry, and then the data of all entries. A record has,
+big-endian::
+
+     0  8  time in ms since 1970; negated if it is not exact
+     8  8  term
+    16  1  type
+    17  4  bytes of data
+
+Entries are stored instead of their effects, because the one :class:`~twistedkv.state.apply.Applier` turns them into
+every kind of state, and because a member has them encoded already.
 """
 
 from __future__ import annotations
@@ -10,28 +17,62 @@ from __future__ import annotations
 import json
 import struct
 import zlib
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 from twistedkv.config.options import Config
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.raft.messages import Entry, EntryType
-from twistedkv.server.backup.archive import Archive, Piece, folder_of
+from twistedkv.server.backup.archive import Archive
+from twistedkv.server.backup.names import Piece, folder_of
 from twistedkv.server.backup.place import PART_BYTES, BackupError
 from twistedkv.state.v2.requests import decode_entry
 
 _FORMAT: Final = 1
-_RECORD: Final = struct.Struct(">qQBI")  # time, term, type, bytes of data
-_LOGIN: Final = InternalRaftRequest(authenticate={}).SerializeToString()[:-1]  # the tag of that field
-_OPTIONS: Final = ("election_timeout_ms", "heartbeat_interval_ms", "max_learners")  # the results depend on them
+_RECORD: Final = struct.Struct(">qQBI")
+_LOGIN_TAG: Final = InternalRaftRequest(authenticate={}).SerializeToString()[:-1]  # without the length
+_OPTIONS: Final = ("election_timeout_ms", "heartbeat_interval_ms", "max_learners")
 
 
-class Applied(NamedTuple):
-    """Entries that a member has applied together."""
+@dataclass(slots=True)  # not frozen, which would be slower to create after each batch
+class Applied:
+    """Consecutive entries that a member has applied together."""
 
-    entries: Sequence[Entry]
-    time_ms: int  # since 1970; negative if they were applied at this time or at any time before
-    revision: int  # after them
+    entries: Sequence[Entry]  # at least one
+    time_ms: int  # since 1970
+    is_exact: bool  # otherwise the entries were applied at that time or at any time before
+    revision: int  # after the entries
+
+    @property
+    def first(self) -> int:
+        """The index of the first entry."""
+        return self.entries[0].index
+
+    @property
+    def last(self) -> int:
+        """The index of the last entry."""
+        return self.entries[-1].index
+
+
+class Change(NamedTuple):
+    """An entry that was read from a piece, and its time as in :class:`Applied`."""
+
+    entry: Entry
+    time_ms: int
+    is_exact: bool
+
+
+class Content(NamedTuple):
+    """What was read from a piece."""
+
+    options: dict[str, int]  # see options_of()
+    changes: Iterator[Change]
+
+
+def options_of(config: Config) -> dict[str, int]:
+    """The fields of ``config`` on which the results of entries depend, by their names."""
+    return {name: getattr(config, name) for name in _OPTIONS}
 
 
 def checksum_of(entry: Entry) -> int:
@@ -39,54 +80,82 @@ def checksum_of(entry: Entry) -> int:
     return zlib.crc32(_without_token(entry), entry.term & 0xFFFFFFFF)
 
 
-def write_piece(archive: Archive, series: str, member_id: int, config: Config, batches: Sequence[Applied]) -> None:
-    """Store consecutive entries as one piece."""
-    entries, time_ms, revision = batches[-1]
-    last = entries[-1]
-    piece = Piece(last.index, batches[0].entries[0].index, revision, abs(time_ms), checksum_of(last), member_id)
+def write_piece(
+    archive: Archive, batches: Sequence[Applied], *, series: str, member_id: int, options: Mapping[str, int]
+) -> Piece:
+    """Store consecutive batches as one piece.
+
+    Args:
+        options: see :func:`options_of`.
+    """
+    newest = batches[-1]
+    piece = Piece(
+        last=newest.last,
+        first=batches[0].first,
+        revision=newest.revision,
+        time_ms=newest.time_ms,
+        checksum=checksum_of(newest.entries[-1]),
+        member=member_id,
+    )
     name = folder_of(series) + piece.name
-    head = {"format": _FORMAT, "name": name, "options": {each: getattr(config, each) for each in _OPTIONS}}
-    records, contents, pack = [json.dumps(head).encode() + b"\n"], [], _RECORD.pack
-    for entries, time_ms, _ in batches:
-        for entry in entries:
-            term, _, data, kind = entry
-            if _LOGIN in data:
-                data = _without_token(entry)
-            records.append(pack(time_ms, term, kind, len(data)))
-            contents.append(data)
-    data = b"".join(contents)
-    parts = [b"".join(records), *(data[at : at + PART_BYTES] for at in range(0, len(data), PART_BYTES))]
-    archive.write(name, parts, reread=False)  # reading each change back would cost as much CPU time as writing it
+    head = json.dumps({"format": _FORMAT, "name": name, "options": options})
+    # Reading each change back would cost as much CPU time as writing it.
+    archive.write(name, _encoded(head, batches), reread=False)
+    return piece
 
 
-def read_piece(archive: Archive, series: str, piece: Piece) -> tuple[dict[str, int], Iterator[tuple[Entry, int]]]:
-    """The fields of Config with which a piece was applied, and its entries with their times, as in :class:`Applied`.
+def read_piece(archive: Archive, series: str, piece: Piece) -> Content:
+    """Read a piece.
 
     Raises:
         BackupError: it cannot be read, or is damaged.
     """
     name = folder_of(series) + piece.name
     line, _, body = b"".join(archive.read(name)).partition(b"\n")
-    start = _RECORD.size * (piece.last - piece.first + 1)
+    records_bytes = _RECORD.size * (piece.last - piece.first + 1)
+    records = body[:records_bytes]
     try:
         head = json.loads(line)
         if head["format"] != _FORMAT:
             raise BackupError(f"{archive.place}/{name} was written by a later release of twistedkv; use that one")
-        if head["name"] != name or start + sum(each[-1] for each in _RECORD.iter_unpack(body[:start])) != len(body):
+        data_bytes = sum(size for _time, _term, _kind, size in _RECORD.iter_unpack(records))
+        if head["name"] != name or records_bytes + data_bytes != len(body):
             raise ValueError("its content does not fit its name")
         options = {each: int(head["options"][each]) for each in _OPTIONS}
     except (ValueError, KeyError, TypeError, struct.error) as error:
         raise BackupError(f"{archive.place}/{name} is damaged: {error}") from error
+    return Content(options, _decoded(piece.first, records, body))
 
-    def entries(at: int) -> Iterator[tuple[Entry, int]]:
-        for index, (time_ms, term, kind, size) in enumerate(_RECORD.iter_unpack(body[:at]), piece.first):
-            yield Entry(term, index, body[at : at + size], EntryType(kind)), time_ms
-            at += size
 
-    return options, entries(start)
+def _encoded(head: str, batches: Sequence[Applied]) -> Iterator[bytes]:
+    records = [head.encode() + b"\n"]
+    contents = []
+    for batch in batches:
+        stored_time = batch.time_ms if batch.is_exact else -batch.time_ms
+        for entry in batch.entries:
+            data = entry.data
+            if _LOGIN_TAG in data:  # saves decoding nearly all entries
+                data = _without_token(entry)
+            records.append(_RECORD.pack(stored_time, entry.term, entry.type, len(data)))
+            contents.append(data)
+    yield b"".join(records)
+    joined = b"".join(contents)
+    for start in range(0, len(joined), PART_BYTES):
+        yield joined[start : start + PART_BYTES]
+
+
+def _decoded(first: int, records: bytes, body: bytes) -> Iterator[Change]:
+    start = len(records)
+    for index, (stored_time, term, kind, size) in enumerate(_RECORD.iter_unpack(records), first):
+        entry = Entry(term, index, body[start : start + size], EntryType(kind))
+        yield Change(entry, time_ms=abs(stored_time), is_exact=stored_time >= 0)
+        start += size
 
 
 def _without_token(entry: Entry) -> bytes:
     """The data of an entry; none for a login. It changes nothing that is restored, and its token may still be valid."""
-    request = decode_entry(entry.data) if entry.type is EntryType.NORMAL and entry.data else None
-    return b"" if isinstance(request, InternalRaftRequest) and request.HasField("authenticate") else entry.data
+    if entry.type is not EntryType.NORMAL or not entry.data:
+        return entry.data
+    request = decode_entry(entry.data)
+    is_login = isinstance(request, InternalRaftRequest) and request.HasField("authenticate")
+    return b"" if is_login else entry.data

@@ -35,6 +35,10 @@ class BackupError(Exception):
 class Place(Protocol):
     """Named objects in folders. Methods raise :class:`BackupError`, and may block for ever. ``str`` gives the place."""
 
+    @property
+    def wants_compression(self) -> bool:
+        """Whether snapshots are compressed here. It never changes, because snapshots of the other kind are ignored."""
+
     def names(self, folder: str = "", after: str = "") -> list[str]:
         """The names above ``after`` in a folder, ascending. ``folder`` is empty or ends with a slash."""
 
@@ -58,6 +62,8 @@ class Place(Protocol):
 class Directory:
     """A :class:`Place` in an existing directory. It is never created, because its file system may not be mounted."""
 
+    wants_compression = False  # so that etcd's tools can read the snapshots
+
     def __init__(self, path: Path) -> None:
         self.path = path
 
@@ -76,24 +82,14 @@ class Directory:
         return None
 
     def write(self, name: str, parts: Iterable[bytes], reread: bool = True) -> None:
-        path, incomplete = self.path / name, self.path / (name + INCOMPLETE)
+        path = self.path / name
+        incomplete = self.path / (name + INCOMPLETE)
         with explained(self.path):
-            for folder in reversed(Path(name).parents[:-1]):
-                with suppress(FileExistsError):
-                    (self.path / folder).mkdir(0o700)
-                    _sync((self.path / folder).parent)
+            self._create_folders(name)
             try:
                 incomplete.unlink(missing_ok=True)  # of a process that was killed
-                digest = hashlib.sha256()
-                with open(incomplete, "xb", opener=opener) as file:  # NFS may report a failed write only at the close
-                    for part in parts:
-                        digest.update(part)
-                        file.write(part)
-                        file.flush()
-                        os.fdatasync(file.fileno())
-                    with suppress(OSError):  # it is only advice
-                        os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)  # or we would verify the cache
-                if digest_of(self.read(name + INCOMPLETE)) != digest.digest():
+                written = _write_durably(incomplete, parts)
+                if digest_of(self.read(name + INCOMPLETE)) != written:  # there is no server that verifies a checksum
                     raise BackupError(f"{self} returns other data than was written; check the disk")
                 incomplete.replace(path)
             finally:
@@ -111,6 +107,15 @@ class Directory:
     def delete(self, name: str) -> None:
         with explained(self.path):
             (self.path / name).unlink(missing_ok=True)
+
+    def _create_folders(self, name: str) -> None:
+        """Create the folders in the name of an object, but not the directory itself."""
+        folder = self.path
+        for part in Path(name).parent.parts:
+            folder /= part
+            with suppress(FileExistsError):
+                folder.mkdir(0o700)
+                _sync(folder.parent)
 
 
 def parts_of(file: IO[bytes]) -> Iterator[bytes]:
@@ -134,6 +139,20 @@ def explained(directory: Path) -> Iterator[None]:
     except OSError as error:
         advice = _ADVICE.get(error.errno or 0, "check the file system")
         raise BackupError(f"{directory}: {error.strerror or error}; {advice}") from error
+
+
+def _write_durably(path: Path, parts: Iterable[bytes]) -> bytes:
+    """Create a file, and return the SHA-256 of what was written to it."""
+    digest = hashlib.sha256()
+    with open(path, "xb", opener=opener) as file:  # NFS may report a failed write only at the close
+        for part in parts:
+            digest.update(part)
+            file.write(part)
+            file.flush()
+            os.fdatasync(file.fileno())
+        with suppress(OSError):  # it is only advice
+            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)  # or the caller would verify the cache
+    return digest.digest()
 
 
 def _sync(directory: Path) -> None:

@@ -9,9 +9,10 @@ from __future__ import annotations
 import tempfile
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
-from dataclasses import replace
+from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
-from typing import IO, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from sqlalchemy import URL
 
@@ -20,10 +21,11 @@ from twistedkv.errors import KVError, MustStopError
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.pb.raft_pb2 import ConfChange
 from twistedkv.raft.messages import Entry, EntryType, SnapshotMeta
-from twistedkv.server.backup.archive import Archive, Piece, folder_of
-from twistedkv.server.backup.changes import read_piece
+from twistedkv.server.backup.archive import Archive, no_progress, path_of
+from twistedkv.server.backup.changes import Change, read_piece
+from twistedkv.server.backup.names import Piece, folder_of
 from twistedkv.server.backup.place import PART_BYTES, BackupError
-from twistedkv.server.backup.spans import Moment, Target, choose, covering
+from twistedkv.server.backup.spans import Moment, Plan, Target, choose
 from twistedkv.server.etcdfiles.database import ClusterPart, EtcdFile, SnapshotDamagedError
 from twistedkv.server.etcdfiles.saved import OnProgress, verify_checksum
 from twistedkv.server.etcdfiles.writer import StateCopy
@@ -41,6 +43,7 @@ from twistedkv.state.v2.requests import decode_entry
 from twistedkv.storage.backend import Backend, Bucket
 from twistedkv.storage.encryption.database import encrypted
 from twistedkv.storage.encryption.scratch import temporary_file
+from twistedkv.storage.keyring import Keyring
 from twistedkv.storage.mvcc.fetching import Query
 from twistedkv.storage.sql.backend import SQLBackend
 from twistedkv.storage.sql.sqlite import SQLite
@@ -49,120 +52,166 @@ _CACHE_BYTES: Final = 8 << 20  # of values; few entries read any
 _BATCH_BYTES: Final = 4 << 20
 
 
-class Rebuilt(NamedTuple):
-    """The result of :func:`rebuilt`."""
+class Restored(NamedTuple):
+    """Which state a restore has reached."""
 
-    path: Path  # of a database without a checksum
     series: str
     moment: Moment  # its time is that of the last change, or of the snapshot
     is_vague: bool  # the next changes have no exact time, and may have been made before the target
 
 
-@contextmanager
-def fetched(archive: Archive, name: str, progress: OnProgress) -> Iterator[Path]:
-    """The content of an object in a temporary file without a name."""
-    with temporary_file(archive.keyring is not None) as file:
-        for part in archive.read(name):
-            file.write(part)
-            progress(file.tell(), 0)
-        yield _path_of(file)
+class Rebuilt(NamedTuple):
+    """The result of :func:`rebuilt`."""
+
+    path: Path  # of a verified database, which may have no checksum
+    authority: dict[str, str]  # the files of the CA in the snapshot that it was made from
+    restored: Restored
+
+
+def restore_moment(archive: Archive, target: Target, backend: Backend, config: Config, series: str = "") -> Restored:
+    """Replace the content of an open database with the state at the target.
+
+    The state keeps the members and the applied index of the original cluster, so it can be compared with that cluster.
+    To start a new cluster from it, restore the snapshot of :func:`rebuilt` instead, which also describes the arguments
+    and the errors.
+    """
+    with rebuilt(archive, target, series, config, no_progress) as found, open_etcd_file(found.path) as file:
+        backend.replace(file.batches(_cluster_of(file), {}))
+        return found.restored
 
 
 @contextmanager
 def rebuilt(archive: Archive, target: Target, series: str, config: Config, progress: OnProgress) -> Iterator[Rebuilt]:
-    """A temporary snapshot of the target.
+    """A temporary snapshot of the target. Each temporary copy of the data is deleted as early as possible.
+
+    Args:
+        series: empty to take the series that has the target.
+        config: any member's options. Those on which the results of entries depend are taken from the backups.
 
     Raises:
         BackupError: an object that it needs is missing or damaged; the message names it.
         BackendError, OSError: the temporary files cannot be written.
     """
-    span, moment, backup = choose(archive, target, series)
-    pieces = covering(span.pieces, moment.last) if target.compare(moment) < (target.time_ms is not None) else []
-    pieces = pieces[: 1 + next((at for at, each in enumerate(pieces) if _is_after(each, target)), len(pieces))]
-    with ExitStack() as temporary, ExitStack() as original:
-        path = original.enter_context(fetched(archive, backup.name, progress))
+    plan = choose(archive, target, series)
+    is_encrypted = archive.keyring is not None
+    with ExitStack() as snapshot, ExitStack() as database:
+        fetched = snapshot.enter_context(archive.fetched(plan.snapshot.backup.name, progress))
+        file = snapshot.enter_context(_verified(archive, plan, fetched.path, progress))
+        if not plan.pieces:
+            yield Rebuilt(fetched.path, fetched.authority, Restored(plan.series, plan.snapshot.moment, is_vague=False))
+            return
+
+        size_bytes = file.size_bytes
+        directory = Path(database.enter_context(tempfile.TemporaryDirectory(prefix="twistedkv-restore-")))
+        backend = database.enter_context(closing(_database_in(directory, archive.keyring)))
+        backend.open()
+        backend.replace(observed(file.batches(_cluster_of(file), {}), size_bytes, progress))
+        snapshot.close()
+
+        def show_share(done: int, total: int) -> None:
+            progress(size_bytes * done // total, size_bytes)
+
+        restored = _apply_pieces(archive, plan, target, backend, config, show_share)
+
+        with closing(StateCopy(directory, is_encrypted=is_encrypted)) as copy:
+            copy.begin(backend, now_ns=0)
+            while not copy.copy_some():
+                pass
+            database.close()
+            result = snapshot.enter_context(temporary_file(is_encrypted))
+            for part in iter(partial(copy.read, PART_BYTES), b""):
+                result.write(part)
+                progress(result.tell(), copy.size_bytes)
+        yield Rebuilt(path_of(result), fetched.authority, restored)
+
+
+@contextmanager
+def _verified(archive: Archive, plan: Plan, path: Path, progress: OnProgress) -> Iterator[EtcdFile]:
+    """Open the snapshot of a plan, which was fetched to ``path``."""
+    last = plan.snapshot.moment.last
+    with ExitStack() as opened:
         try:
             verify_checksum(path, progress)
-            file = original.enter_context(open_etcd_file(path))
-            if moment.last and (file.series, file.index) != (span.series, moment.last):
+            file = opened.enter_context(open_etcd_file(path))
+            if last and (file.series != plan.series or file.index != last):
                 raise SnapshotDamagedError("its content does not fit its name")
         except SnapshotDamagedError as error:
             advice = "move it away to start from the snapshot before it"
-            raise BackupError(f"{archive.place}/{backup.name} is damaged ({error}); {advice}") from error
-        if not pieces:
-            yield Rebuilt(path, span.series, moment, False)
-            return
-        directory = Path(temporary.enter_context(tempfile.TemporaryDirectory(prefix="twistedkv-restore-")))
-        database = SQLBackend(SQLite(URL.create("sqlite", database=f"{directory}/db")))
-        backend = temporary.enter_context(closing(encrypted(database, archive.keyring)))
-        backend.open()
-        backend.replace(observed(file.batches(_cluster_of(file), {}), file.size_bytes, progress))
-        original.close()
-        options, _ = read_piece(archive, span.series, pieces[0])
-        changed: dict[str, Any] = {**options, "value_cache_bytes": _CACHE_BYTES}
-        replay = _Replay(backend, replace(config, **changed), moment, target)
-        for done, piece in enumerate(pieces, 1):
-            try:
-                replay.apply(piece, read_piece(archive, span.series, piece)[1])
-            except (ValueError, MustStopError) as error:
-                name = f"{archive.place}/{folder_of(span.series)}{piece.name}"
-                raise BackupError(f"cannot apply {name}: {error}") from error
-            except BackupError as error:
-                raise BackupError(f"{error}; {replay.moment.option} restores {replay.moment}") from error
-            progress(file.size_bytes * done // len(pieces), file.size_bytes)
-        replay.flush()
-        moment, is_vague = replay.moment, replay.is_vague
-        del replay  # frees the keys
-        with closing(StateCopy(directory, is_encrypted=archive.keyring is not None)) as copy:
-            copy.begin(backend, 0)
-            while not copy.copy_some():
-                pass
-            temporary.close()  # frees the disk
-            result = original.enter_context(temporary_file(archive.keyring is not None))
-            while part := copy.read(PART_BYTES):
-                result.write(part)
-                progress(result.tell(), copy.size_bytes)
-        yield Rebuilt(_path_of(result), span.series, moment, is_vague)
+            raise BackupError(f"{archive.place}/{plan.snapshot.backup.name} is damaged ({error}); {advice}") from error
+        yield file
+
+
+def _database_in(directory: Path, keyring: Keyring | None) -> Backend:
+    url = URL.create("sqlite", database=f"{directory}/db")
+    return encrypted(SQLBackend(SQLite(url)), keyring)
+
+
+def _apply_pieces(
+    archive: Archive, plan: Plan, target: Target, backend: Backend, config: Config, progress: OnProgress
+) -> Restored:
+    """Bring a database with the snapshot of the plan to the target. The progress counts pieces."""
+    options: dict[str, Any] = read_piece(archive, plan.series, plan.pieces[0]).options
+    config = replace(config, value_cache_bytes=_CACHE_BYTES, **options)
+    replay = _Replay(backend, config, plan.snapshot.moment, target)
+    for done, piece in enumerate(plan.pieces, 1):
+        try:
+            replay.apply(piece, read_piece(archive, plan.series, piece).changes)
+        except (ValueError, MustStopError) as error:
+            name = f"{archive.place}/{folder_of(plan.series)}{piece.name}"
+            raise BackupError(f"cannot apply {name}: {error}") from error
+        except BackupError as error:
+            raise BackupError(f"{error}; {replay.moment.option} restores {replay.moment}") from error
+        progress(done, len(plan.pieces))
+    replay.flush()
+    return Restored(plan.series, replay.moment, replay.is_vague)
 
 
 class _Replay:
-    """Applies entries to a database up to a target, as the apply queue of a member does, but without pauses."""
+    """Applies entries to a database up to a target, as the apply queue of a member does, but without pauses.
+
+    Attributes:
+        is_vague: see :class:`Restored`.
+    """
 
     def __init__(self, backend: Backend, config: Config, start: Moment, target: Target) -> None:
         loaded = load_state(backend, config)
-        self._backend, self._target, self._applier = backend, target, Applier.of(loaded)
-        self._time_ms = start.time_ms
-        self._times = TimeRecorder(lambda: self._time_ms / 1000)
+        self._backend = backend
+        self._target = target
+        self._applier = Applier.of(loaded)
+        self._clock = _ReplayedClock(start.time_ms)
+        self._times = TimeRecorder(self._clock.wall_s)
         self._times.begin(loaded.store.revision, loaded.last_second)
         self.is_vague = False
 
     @property
     def moment(self) -> Moment:
-        return Moment(self._applier.applied_index, self._applier.store.revision, self._time_ms)
+        """The state that was reached."""
+        return Moment(self._applier.applied_index, self._applier.store.revision, self._clock.time_ms)
 
-    def apply(self, piece: Piece, entries: Iterator[tuple[Entry, int]]) -> None:
-        """Apply the new entries of a piece. Raises ValueError if they are from another history."""
+    def apply(self, piece: Piece, changes: Iterator[Change]) -> None:
+        """Apply the new entries of a piece, up to the target.
+
+        Raises:
+            ValueError: the entries are from another history.
+        """
         applier, store, target = self._applier, self._applier.store, self._target
-        for entry, time_ms in entries:
-            if entry.index <= applier.applied_index:
-                if entry.index == applier.applied_index and entry.term != applier.applied_term:
-                    raise ValueError(f"its entry {entry.index} is from another history")
+        for change in changes:
+            entry = change.entry
+            if entry.index == applier.applied_index and entry.term != applier.applied_term:
+                raise ValueError(f"its entry {entry.index} is from another history")
+            if entry.index <= applier.applied_index:  # pieces overlap each other and the snapshot
                 continue
             if store.revision == target.revision or applier.applied_index == target.last:
                 return
-            if target.time_ms is not None and abs(time_ms) > target.time_ms:
-                self.is_vague = time_ms < 0
+            if target.time_ms is not None and change.time_ms > target.time_ms:
+                self.is_vague = not change.is_exact
                 return
-            applier.applied_index, applier.applied_term, self._time_ms = entry.index, entry.term, abs(time_ms)
-            with suppress(KVError, V2Error):  # the members have refused it, too
-                self._apply(entry)
-            self._times.record(store.revision, entry.index)
-            if store.batch_bytes + applier.v2.hub.history.fresh_bytes > _BATCH_BYTES:
-                self.flush()
+            self._apply_change(change)
         if store.revision != piece.revision:
             raise ValueError(f"it leads to revision {store.revision}, not {piece.revision}; it is from another history")
 
     def flush(self) -> None:
+        """Write all changes to the database."""
         applier, store = self._applier, self._applier.store
         record_changes(applier.v2, store.record)
         store.record(Bucket.META, META_APPLIED_INDEX, b"%d" % applier.applied_index)
@@ -173,16 +222,31 @@ class _Replay:
         store.trash.clear()
         store.index.evict()
 
-    def _apply(self, entry: Entry) -> None:
+    def _apply_change(self, change: Change) -> None:
+        applier, store = self._applier, self._applier.store
+        applier.applied_index = change.entry.index
+        applier.applied_term = change.entry.term
+        self._clock.time_ms = change.time_ms
+        with suppress(KVError, V2Error):  # the members have refused the entry, too
+            self._apply_entry(change.entry)
+        self._times.record(store.revision, change.entry.index)
+        if store.batch_bytes + applier.v2.hub.history.fresh_bytes > _BATCH_BYTES:
+            self.flush()
+
+    def _apply_entry(self, entry: Entry) -> None:
         if entry.type is EntryType.CONF_CHANGE:  # it counts in the index of the v2 store
             with suppress(ValueError):
                 self._applier.apply_conf_change(ConfChange.FromString(entry.data))
-        elif entry.type is EntryType.NORMAL and entry.data:
-            request = decode_entry(entry.data)
-            if not isinstance(request, InternalRaftRequest):
-                self._applier.apply_v2(request)
-            elif not isinstance(steps := self._applier.apply(request), ApplyResult):
-                at_once(asking(steps, self._ask))
+            return
+        if entry.type is not EntryType.NORMAL or not entry.data:
+            return
+        request = decode_entry(entry.data)
+        if not isinstance(request, InternalRaftRequest):
+            self._applier.apply_v2(request)
+            return
+        result = self._applier.apply(request)
+        if not isinstance(result, ApplyResult):  # a large request, or one that reads the database
+            at_once(asking(result, self._ask))
 
     def _ask(self, query: Query) -> Steps[Any]:
         yield
@@ -190,12 +254,18 @@ class _Replay:
         return query.run(self._backend)
 
 
-def _is_after(piece: Piece, target: Target) -> bool:
-    """Whether no later piece is needed. One with the very time of the target may be followed by another such."""
-    return target.compare(Moment(piece.last, piece.revision, piece.time_ms)) >= (target.time_ms is not None)
+@dataclass(slots=True)
+class _ReplayedClock:
+    """Shows the time of the last change. It is no part of _Replay, so that no cycle keeps the keys in memory."""
+
+    time_ms: int
+
+    def wall_s(self) -> float:
+        return self.time_ms / 1000
 
 
 def _cluster_of(file: EtcdFile) -> ClusterPart:
+    """The members, the version and the v2 store of the cluster that wrote a snapshot."""
     members = Membership.from_records(dict(file.items("members")), dict(file.items("members_removed")))
     directory = file.v2_store()
     index = directory.index
@@ -207,8 +277,3 @@ def _cluster_of(file: EtcdFile) -> ClusterPart:
     directory = load_store(nodes, {}, index)
     meta = SnapshotMeta(file.index, file.term or 0, members.conf_state())
     return ClusterPart(meta, members, file.original_version, directory)
-
-
-def _path_of(file: IO[bytes]) -> Path:
-    file.flush()
-    return Path(f"/dev/fd/{file.fileno()}")

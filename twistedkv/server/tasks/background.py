@@ -2,26 +2,36 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 
 from twisted.application.service import MultiService
 from twisted.internet.defer import Deferred, succeed
 
-from twistedkv.config.options import CompactionMode
+from twistedkv.config.options import CompactionMode, Config
 from twistedkv.protocols.peer.identity import LEASES_INTERNAL_PATH, LEASES_PATH
+from twistedkv.server.backup.archive import Archive
+from twistedkv.server.backup.automatic import AutoBackup
+from twistedkv.server.backup.changes import options_of
+from twistedkv.server.backup.place import Place
+from twistedkv.server.backup.shipping import Shipper
 from twistedkv.server.lease.peerapi import LeaseSite
 from twistedkv.server.lease.primary import PrimaryLessor
 from twistedkv.server.member import Member
 from twistedkv.server.membership.peerapi import ClusterSite
 from twistedkv.server.membership.reconfiguration import PROMOTE_PATH, Reconfiguration
 from twistedkv.server.peersite import PeerSite
+from twistedkv.server.persistence.worker import StorageWorker
 from twistedkv.server.tasks.autocompaction import PeriodicCompaction, RevisionCompaction
-from twistedkv.server.tasks.clusterversion import ClusterVersion, DowngradeGuard
+from twistedkv.server.tasks.clusterversion import ClusterVersion, DowngradeGuard, propose_level
 from twistedkv.server.tasks.corruption import HASHKV_PATH, CompactionHashCheck, CorruptionCheck, answer_hash, hash_at
+from twistedkv.server.tasks.encryption import COMMAND_S, FILE_S, KeyChanger
 from twistedkv.server.tasks.publish import publish
 from twistedkv.server.tasks.scrub import Scrub
 from twistedkv.server.tasks.v2expiry import V2Expiry
+from twistedkv.storage.encryption.database import EncryptedBackend
+from twistedkv.storage.encryption.sources import keyring_of
 from twistedkv.waiting.periodic import PeriodicTask
 
 
@@ -113,6 +123,89 @@ class BackgroundTasks(MultiService):
         self._publishing.cancel()
         stopped: Deferred[Any] = super().stopService()
         return stopped
+
+
+class DataTasks(NamedTuple):
+    """The tasks that encrypt and back up a member's data; None for those that its options do not ask for.
+
+    They are not among the :class:`BackgroundTasks`, because each has its own position in the tree of services.
+    """
+
+    encryption: KeyChanger | None
+    shipping: Shipper | None
+    backup: AutoBackup | None
+
+
+def data_tasks(
+    member: Member, *, new_worker: Callable[[], StorageWorker], new_place: Callable[[Config], Place]
+) -> DataTasks:
+    """Create the tasks for encryption and backups. Each gets its own thread, and its own connection to the place."""
+    config = member.config
+    backup = shipping = encryption = None
+    if config.backup_dir:
+        backup = _auto_backup(member, new_place(config), new_worker())
+        shipping = _shipper(member, new_place(config), new_worker(), check_snapshot=backup.check_changes)
+    backend = member.state.database.backend
+    if isinstance(backend, EncryptedBackend):
+        on_changed = backup.key_changed if backup is not None else lambda key: None
+        encryption = _key_changer(member, backend, new_worker(), on_changed)
+    return DataTasks(encryption, shipping, backup)
+
+
+def _auto_backup(member: Member, place: Place, worker: StorageWorker) -> AutoBackup:
+    config, state, requests = member.config, member.state, member.requests
+    return AutoBackup(
+        archive=Archive(place, state.database.keyring, config.own_certificates_directory),
+        worker=worker,
+        every_s=config.backup_every_s,
+        keep=config.backup_keep,
+        data_dir=config.data_dir,
+        state=state,
+        cluster=member.cluster,
+        node=member.wal.node,
+        reads=requests.reads,
+        quota=requests.quota,
+        clock=member.reactor,
+        wall_s=member.host.wall_s,
+        ensure_series=partial(propose_level, state.applier, requests.proposer, random=member.host.random),
+    )
+
+
+def _shipper(member: Member, place: Place, worker: StorageWorker, check_snapshot: Callable[[], None]) -> Shipper:
+    state, requests, random = member.state, member.requests, member.host.random
+    return Shipper(
+        archive=Archive(place, state.database.keyring),
+        worker=worker,
+        options=options_of(member.config),
+        applier=state.applier,
+        cluster=member.cluster,
+        node=member.wal.node,
+        reads=requests.reads,
+        times=state.database.times,
+        clock=member.reactor,
+        observe_batches=member.reactions.observe_batches,
+        begin_series=partial(propose_level, state.applier, requests.proposer, random=random, new_series=True),
+        check_snapshot=check_snapshot,
+    )
+
+
+def _key_changer(
+    member: Member, backend: EncryptedBackend, worker: StorageWorker, on_changed: Callable[[str], None]
+) -> KeyChanger:
+    config = member.config
+    return KeyChanger(
+        read_keys=partial(keyring_of, config),
+        worker=worker,
+        interval_s=COMMAND_S if config.encryption_key_command else FILE_S,
+        backend=backend,
+        database=member.state.database,
+        applier=member.state.applier,
+        wal_writer=member.wal.writer,
+        wal_compactor=member.wal.compactor,
+        data_dir=config.data_dir,
+        clock=member.reactor,
+        on_changed=on_changed,
+    )
 
 
 def peer_site(member: Member, reconfiguration: Reconfiguration) -> PeerSite:

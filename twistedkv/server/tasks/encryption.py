@@ -3,22 +3,26 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from typing import Final
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final, NamedTuple
 
 from prometheus_client.metrics_core import Metric
 from prometheus_client.registry import Collector
-from twisted.internet.defer import CancelledError, Deferred, succeed
+from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import deferLater
 from twisted.logger import Logger
-from twisted.python.failure import Failure
 
 from twistedkv.errors import MustStopError, StoppedError
-from twistedkv.server.member import Member
 from twistedkv.server.metrics.metrics import single
+from twistedkv.server.persistence.database import MemberDatabase
+from twistedkv.server.persistence.walcompaction import WALCompactor
+from twistedkv.server.persistence.walwriter import WALWriter
 from twistedkv.server.persistence.worker import StorageWorker
+from twistedkv.state.apply import Applier
 from twistedkv.storage.backend import BackendError
 from twistedkv.storage.encryption.database import PLAIN, EncryptedBackend
-from twistedkv.storage.encryption.sources import keyring_of
+from twistedkv.storage.keyring import Keyring
 from twistedkv.storage.wal.format import WALError
 from twistedkv.waiting.periodic import PeriodicTask
 from twistedkv.waiting.repeatederror import RepeatedError
@@ -26,51 +30,82 @@ from twistedkv.waiting.repeatederror import RepeatedError
 FILE_S: Final = 2.0  # between two readings of the keys
 COMMAND_S: Final = 60.0  # the same for a command, which may call a service that charges for it
 PAUSE_S: Final = 0.02  # between two steps, which take about as long
-WAIT_S: Final = 0.5
+WAIT_S: Final = 0.5  # between two attempts to remove old data from the files
 RETRY_S: Final = 60.0  # after erasing has failed; each attempt may hold up requests
 
 _log = Logger()
 
 
+class _FailedErasure(NamedTuple):
+    reason: str
+    retry_s: float  # no attempt before this time
+
+
+@dataclass(kw_only=True, eq=False)
 class KeyChanger(PeriodicTask, Collector):
     """Reads the keys regularly, and encrypts again what has another key than the first, or none.
 
     Args:
-        worker: a thread for reading the keys.
-
-    Attributes:
-        on_changed: called with the ID of a key when existing data has got it.
+        read_keys: returns the keys of the member's options, or raises BackendError. It blocks.
+        worker: a thread for ``read_keys``, which the task starts and stops.
+        interval_s: between two readings of the keys.
+        backend: the backend of ``database``.
+        on_changed: called with the ID of a key when existing data has got that key.
     """
 
-    def __init__(self, member: Member, backend: EncryptedBackend, worker: StorageWorker) -> None:
-        super().__init__(member.reactor, COMMAND_S if member.config.encryption_key_command else FILE_S)
-        self._config, self._clock, self._state, self._wal = member.config, member.reactor, member.state, member.wal
-        self._backend, self._keyring, self._worker = backend, backend.keyring, worker
-        self.on_changed: list[Callable[[str], None]] = []
-        self._changing: Deferred[None] = succeed(None)
-        self._retry_s = 0.0
-        self._unreadable, self._unchanged = RepeatedError(), RepeatedError()
+    read_keys: Callable[[], Keyring | None]
+    worker: StorageWorker
+    interval_s: float
+    backend: EncryptedBackend
+    database: MemberDatabase
+    applier: Applier
+    wal_writer: WALWriter
+    wal_compactor: WALCompactor
+    data_dir: Path
+    clock: IReactorTime
+    on_changed: Callable[[str], None]
+
+    expected_errors = (BackendError, WALError, OSError, MustStopError, StoppedError)
+
+    def __post_init__(self) -> None:
+        super().__init__(self.clock, self.interval_s)
+        self._keyring = self.backend.keyring  # shared with the WAL and the backups
+        self._is_first_check = True
+        self._failed_erasure: _FailedErasure | None = None
+        self._keys_error = RepeatedError()  # not an error of the check, which continues with the former keys
 
     @property
     def is_pending(self) -> bool:
         """Whether some data may have another key than the current one, or none."""
-        return self._backend.needed != [self._keyring.current]
+        return self.backend.needed != [self._keyring.current]
 
     def startService(self) -> None:
         """Start the task, and continue a change now."""
-        self._worker.start()
+        self.worker.start()
         super().startService()
-        self._begin(reads_keys=False)
+        self.check_now()
 
     def stopService(self) -> None:
         """Stop after the current step. The next start continues."""
         super().stopService()
-        self._changing.cancel()
-        self._worker.stop()
+        self.worker.stop()
 
-    def check(self) -> None:
-        if self._changing.called:
-            self._begin(reads_keys=True)
+    async def check(self) -> None:
+        """Read the keys, and give all data the first one."""
+        is_first_check = self._is_first_check
+        self._is_first_check = False
+        is_new_member = is_first_check and self.applier.store.revision == 1
+        if not is_first_check:  # the member has read the keys at its start
+            await self._adopt_keys()
+        if not self.is_pending:
+            return
+        await self._change_key()
+        if not is_new_member:
+            self.on_changed(self._keyring.current)
+
+    def report(self, error: BaseException) -> None:
+        if not isinstance(error, MustStopError | StoppedError):  # the member stops, and logs the reason itself
+            _log.error("cannot encrypt all data with the current key, will retry: {error}", error=error)
 
     def collect(self) -> Iterator[Metric]:
         """The metrics, which only a member with encryption has."""
@@ -78,68 +113,67 @@ class KeyChanger(PeriodicTask, Collector):
         text = "Whether some data still has a former encryption key, or none."
         yield single("twistedkv_encryption_pending", "gauge", text, int(self.is_pending))
 
-    def _begin(self, reads_keys: bool) -> None:
-        self._changing = Deferred.fromCoroutine(self._change(reads_keys)).addErrback(self._failed)
+    # --- the keys ----------------------------------------------------------------------------------------
 
-    async def _change(self, reads_keys: bool) -> None:
-        if reads_keys:
-            await self._read_keys()
-        if not self.is_pending or self._clock.seconds() < self._retry_s:
-            return
-        backend, run, key = self._backend, self._state.database.run, self._keyring.current
-        is_new = self._state.applier.store.revision == 1 and not reads_keys  # a first start
-        if not self._unchanged.text:
-            _log.info("encrypting all data with the key {key}", key=key)
-        while not await run(lambda _: backend.rewrite_some()):
-            await deferLater(self._clock, PAUSE_S)
-        await self._drop_old_log()
+    async def _adopt_keys(self) -> None:
+        """Encrypt new data with the first of the keys from now on, unless the keys are unusable."""
         try:
-            while not await run(lambda _: backend.erase_some()):
-                await deferLater(self._clock, WAIT_S)
-        except BackendError:
-            self._retry_s = self._clock.seconds() + RETRY_S
-            raise
-        while not await run(lambda _: self._finish()):  # a server may have lost steps
-            pass
-        self._unchanged.clear()
-        _log.info("all data is encrypted with the key {key}; only older backups need other keys", key=key)
-        for path in sorted(self._config.data_dir.glob("*.damaged-*")):
-            _log.warn("{path} still has a former key or none; delete it", path=str(path))
-        for each in () if is_new else self.on_changed:
-            each(key)
-
-    def _finish(self) -> bool:
-        if is_done := self._backend.rewrite_some():
-            self._backend.forget_former_keys()
-        return is_done
-
-    async def _read_keys(self) -> None:
-        try:
-            keyring = await self._worker.run(keyring_of, self._config)
-            assert keyring is not None
-            if missing := {self._keyring.current, *self._backend.needed} - {PLAIN, *keyring.ids}:
-                raise BackendError(f"{keyring.source} lacks the key {min(missing)}, which the next start needs")
+            keyring = await self.worker.run(self.read_keys)
+            assert keyring is not None  # the options have a source of keys, or this task would not exist
+            self._check_has_needed_keys(keyring)
         except BackendError as error:
-            if self._unreadable.is_new(error):
+            if self._keys_error.is_new(error):
                 _log.error("continuing with the former encryption keys: {error}", error=error)
             return
-        self._unreadable.clear()
+        self._keys_error.clear()
         if keyring.current != self._keyring.current:  # on the storage thread, so that no transaction has two keys
-            await self._state.database.run(lambda _: self._keyring.adopt(keyring))
+            await self.database.run(lambda _: self._keyring.adopt(keyring))
+
+    def _check_has_needed_keys(self, keyring: Keyring) -> None:
+        needed = {self._keyring.current, *self.backend.needed} - {PLAIN}
+        missing = needed.difference(keyring.ids)
+        if missing:
+            raise BackendError(f"{keyring.source} lacks the key {min(missing)}, which the next start needs")
+
+    # --- the steps of a change ---------------------------------------------------------------------------
+
+    async def _change_key(self) -> None:
+        if self._failed_erasure is not None and self.clock.seconds() < self._failed_erasure.retry_s:
+            raise BackendError(self._failed_erasure.reason)  # delay_checks() would also delay reading the keys
+        key = self._keyring.current
+        if not self.is_failing:
+            _log.info("encrypting all data with the key {key}", key=key)
+        await self._repeat(self.backend.rewrite_some, PAUSE_S)
+        await self._drop_old_log()
+        await self._erase()
+        await self._repeat(self._forget_former_keys, PAUSE_S)
+        _log.info("all data is encrypted with the key {key}; only older backups need other keys", key=key)
+        for path in sorted(self.data_dir.glob("*.damaged-*")):
+            _log.warn("{path} still has a former key or none; delete it", path=str(path))
+
+    async def _repeat(self, step: Callable[[], bool], pause_s: float) -> None:
+        """Call ``step`` on the storage thread until it returns that all is done."""
+        while not await self.database.run(lambda _: step()):
+            await deferLater(self.clock, pause_s)
 
     async def _drop_old_log(self) -> None:
         """Delete the segments of the WAL that have a former key or none, as soon as the database has their entries."""
-        writer = self._wal.writer
-        await writer.run(lambda wal: wal.retire_segments())
-        while writer.wal.has_retired_segments:
-            await self._wal.compactor.truncate(self._state.applier.describe())
-            await deferLater(self._clock, WAIT_S)
+        await self.wal_writer.run(lambda wal: wal.retire_segments())
+        while self.wal_writer.wal.has_retired_segments:
+            await self.wal_compactor.truncate(self.applier.describe())
+            await deferLater(self.clock, WAIT_S)
 
-    def _failed(self, failure: Failure) -> None:
-        assert failure.value is not None
-        if failure.check(CancelledError, MustStopError, StoppedError) or not self._unchanged.is_new(failure.value):
-            return
-        if failure.check(BackendError, WALError, OSError):
-            _log.error("cannot encrypt all data with the current key, will retry: {error}", error=failure.value)
-        else:
-            _log.failure("unexpected error while encrypting, will retry", failure)
+    async def _erase(self) -> None:
+        """Remove from the database's files what was overwritten."""
+        try:
+            await self._repeat(self.backend.erase_some, WAIT_S)
+        except BackendError as error:
+            self._failed_erasure = _FailedErasure(str(error), retry_s=self.clock.seconds() + RETRY_S)
+            raise
+
+    def _forget_former_keys(self) -> bool:
+        """Record that only the current key is needed, and return whether that is so. Runs on the storage thread."""
+        is_done = self.backend.rewrite_some()  # a database server may have lost earlier steps
+        if is_done:
+            self.backend.forget_former_keys()
+        return is_done

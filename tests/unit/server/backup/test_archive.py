@@ -10,9 +10,11 @@ from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.unit.server.backup.support import MemoryPlace
 from twistedkv.config.types import BACKUP_KEEP
-from twistedkv.server.backup.archive import Archive, Backup
-from twistedkv.server.backup.place import BackupError
+from twistedkv.server.backup.archive import Archive
+from twistedkv.server.backup.names import Backup, Taken
+from twistedkv.server.backup.place import BackupError, Directory
 
 DAY_S = 86_400.0
 NOW_S = 1_798_088_400.0  # 2026-12-24 05:00:00
@@ -24,11 +26,11 @@ class ArchiveTests(SynchronousTestCase):
     def setUp(self) -> None:
         self.path = Path(self.mktemp())
         self.path.mkdir()
-        self.archive = Archive(str(self.path))
+        self.archive = Archive(Directory(self.path), None)
 
     def write(self, taken_s: float, keep: object = 10, member=ME, cluster=CLUSTER, series=SERIES) -> str:
         """Write a backup of revision 7, and return its name."""
-        backup = self.archive.add(Backup(taken_s, 7, "", f"{member:x}", f"{cluster:x}", series), [b"da", b"ta"], 9, 0)
+        backup = self.archive.add(Taken(taken_s, 0, 7, 9, member, cluster, series), [b"da", b"ta"])
         self.archive.prune(backup, BACKUP_KEEP.parse(str(keep)))
         return backup.name
 
@@ -108,15 +110,25 @@ class ArchiveTests(SynchronousTestCase):
         self.assertTrue(gzip.decompress(stored) == b"".join(read) == b"".join(parts))
         self.assertLess(max(len(stored), *map(len, read)), 1.1 * (1 << 20))
 
+    def test_the_place_decides_on_compression(self) -> None:
+        """Its name does not."""
+        for wants_compression, ending, unpack in ((True, ".db.gz", gzip.decompress), (False, ".db", bytes)):
+            place = MemoryPlace(wants_compression)
+            self.archive = Archive(place, None)
+            name = self.write(NOW_S)
+            self.assertTrue(name.endswith(ending), name)
+            self.assertEqual(unpack(place.objects[name]), b"data")
+            self.assertEqual([each.name for each in self.archive.backups()], [name])
+
     def test_files_that_a_crash_has_left(self) -> None:
         """A member deletes its own at once, and those of others after a day, when they must be abandoned."""
         own, left = (f"twistedkv-20261224T050000Z-r7-{each:x}-c1-{SERIES}.db.part" for each in (ME, OTHER))
         for name in (own, left):
             (self.path / name).touch()
         self.assertEqual(self.archive.backups(), [])
-        self.archive.delete_incomplete("a", "f" * 16)  # another server with the same IDs
+        self.archive.delete_incomplete(ME, "f" * 16)  # another server with the same IDs
         self.assertEqual(self.names(), [own, left])
-        self.archive.delete_incomplete("a", SERIES)
+        self.archive.delete_incomplete(ME, SERIES)
         self.assertEqual(self.names(), [left])
         first = self.write(NOW_S + DAY_S)
         self.assertEqual(self.names(), [left, first])

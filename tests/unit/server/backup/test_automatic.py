@@ -11,10 +11,11 @@ from twisted.logger import globalLogPublisher
 
 from tests.support.station import HeldWorker, Station
 from tests.support.wires import WiredCase, founder
+from tests.unit.server.backup.support import tasks_of
+from twistedkv.server.backup import automatic
+from twistedkv.server.backup.automatic import AutoBackup
 from twistedkv.server.etcdfiles.saved import snapshot_status, verify_checksum
 from twistedkv.server.snapshot.load import open_etcd_file
-from twistedkv.server.tasks import backup as autobackup
-from twistedkv.server.tasks.backup import AutoBackup
 from twistedkv.server.tasks.clusterversion import propose_level
 
 EVERY_S = 60.0
@@ -36,13 +37,13 @@ class AutoBackupTests(WiredCase):
 
     def observe(self, event: object) -> None:
         """Keep the errors of the module under test."""
-        if event["log_namespace"] == autobackup.__name__ and event["log_level"].name == "error":  # type: ignore[index]
+        if event["log_namespace"] == automatic.__name__ and event["log_level"].name == "error":  # type: ignore[index]
             self.errors.append(event["log_format"].format(**event))  # type: ignore[index]
 
     def back_up(self, station: Station) -> AutoBackup:
         """Start the backups of a running member."""
-        thread = self.threads[station.member_id] = HeldWorker()
-        task = self.tasks[station.member_id] = AutoBackup(station.member, thread)  # type: ignore[arg-type]
+        task = self.tasks[station.member_id] = tasks_of(station).backup
+        self.threads[station.member_id] = task.worker
         task.startService()
         return task
 
@@ -115,7 +116,7 @@ class AutoBackupTests(WiredCase):
         self.crash(first)
         self.run_for(1.5 * EVERY_S)
         self.assertEqual(self.writers(), [first.member_id, second.member_id])
-        self.patch(autobackup, "HANGS_S", EVERY_S / 10)
+        self.patch(automatic, "HANGS_S", EVERY_S / 10)
         self.threads[second.member_id].held = True  # its file system does not respond
         self.run_for(EVERY_S)
         self.assertEqual(self.writers(), [first.member_id, second.member_id, leader.member_id])
@@ -216,7 +217,7 @@ class AutoBackupTests(WiredCase):
     def test_full_disks(self) -> None:
         """The temporary copy never takes the space that the member needs for its log."""
         usage = shutil.disk_usage(self.shared)
-        self.patch(autobackup.shutil, "disk_usage", lambda path: usage._replace(free=2 << 20))
+        self.patch(automatic.shutil, "disk_usage", lambda path: usage._replace(free=2 << 20))
         self.cluster(1, backup_dir=str(self.shared), **OPTIONS)
         alone = self.leader()
         self.set_series()
@@ -244,9 +245,9 @@ class AutoBackupTests(WiredCase):
         self.cluster(1, backup_dir=str(self.shared), **OPTIONS)
         alone = self.leader()
         self.set_series()
-        thread = HeldWorker()
+        task = tasks_of(alone).backup
+        thread = task.worker
         thread.held = True
-        task = AutoBackup(alone.member, thread)  # type: ignore[arg-type]
         task.startService()
         thread.step()  # looks at the directory
         thread.step()  # and at its changes

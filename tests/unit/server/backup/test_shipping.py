@@ -10,23 +10,31 @@ from datetime import UTC, datetime
 from pathlib import Path
 from random import Random
 
+from twisted.logger import LogLevel, capturedLogs
+
 from tests.support.clirunner import CliRunner, Result
 from tests.support.station import HeldWorker, Station
 from tests.support.storage.databases import sqlite_at
 from tests.support.wires import WiredCase, founder
+from tests.unit.server.backup.support import MemoryPlace, tasks_of
 from twistedkv.cli.main import main
 from twistedkv.config.load import load_config
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.pb.raft_pb2 import ConfChange, ConfChangeRemoveNode
+from twistedkv.server.backup import backlog, shipping
+from twistedkv.server.backup.archive import Archive
+from twistedkv.server.backup.automatic import AutoBackup
+from twistedkv.server.backup.place import BackupError
+from twistedkv.server.backup.replay import restore_moment
+from twistedkv.server.backup.shipping import Shipper
+from twistedkv.server.backup.spans import Target, spans_of
 from twistedkv.server.ids import META_CLUSTER
 from twistedkv.server.snapshot.load import load_state
-from twistedkv.server.tasks import shipping
-from twistedkv.server.tasks.backup import AutoBackup
-from twistedkv.server.tasks.shipping import Shipper
 from twistedkv.state.cluster.levels import level_entry
 from twistedkv.state.v2.records import records_of
 from twistedkv.storage.backend import MAX_MAIN, Backend, Bucket, last_of
+from twistedkv.storage.memory import MemoryBackend
 
 OPTIONS = {"heartbeat_interval": "500", "election_timeout": "2500", "snapshot_count": "20"}
 OPTIONS |= {"experimental_snapshot_catchup_entries": "5"}
@@ -65,9 +73,9 @@ class ShippingTests(WiredCase):
         return self.leader()
 
     def ship(self, station: Station) -> None:
-        backup = AutoBackup(station.member, HeldWorker())
-        thread = self.threads[station.member_id] = HeldWorker()
-        self.tasks[station.member_id] = Shipper(station.member, thread, backup.check_changes), backup
+        tasks = tasks_of(station)
+        self.threads[station.member_id] = tasks.shipping.worker
+        self.tasks[station.member_id] = tasks.shipping, tasks.backup
         for task in self.tasks[station.member_id]:
             task.startService()
 
@@ -200,7 +208,7 @@ class ShippingTests(WiredCase):
 
     def test_a_long_outage(self) -> None:
         """Memory is limited, the wait is reported, and the gap is named and followed by a snapshot."""
-        self.patch(shipping, "MAX_BYTES", 4000)
+        self.patch(backlog, "MAX_BYTES", 4000)
         leader = self.started(1)
         self.put(1, 11.0)
         state = self.state()
@@ -349,7 +357,7 @@ class ShippingTests(WiredCase):
         (alone,) = self.cluster(1, backup_dir=str(self.place), backup_every="20s", **OPTIONS)
         self.done(self.leader().propose(level_entry(2, old["series"])))
         self.put(2)
-        backup = AutoBackup(alone.member, HeldWorker())  # it is quicker than the shipper
+        backup = tasks_of(alone).backup  # it is quicker than the shipper
         backup.startService()
         self.run_for(2.0)
         backup.stopService()
@@ -393,3 +401,79 @@ class ShippingTests(WiredCase):
             self.put(1, 11.0)
         self.assertLessEqual(len(list(self.place.glob("changes/*/*"))), 2 + 5)
         self.assertEqual((self.restored(), len(self.spans())), (self.state(), 1))
+
+
+class MemoryPlaceTests(WiredCase):
+    """A single member whose place is in memory, with small limits. Moments are restored without the command."""
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.patch(backlog, "MAX_BYTES", 20_000)
+        self.patch(shipping, "PIECE_BYTES", 4_000)
+        self.place = MemoryPlace()
+        self.archive = Archive(self.place, None)
+        self.cluster(1, backup_dir="unused", **OPTIONS)
+        self.alone = self.leader()
+        tasks = tasks_of(self.alone, self.place)
+        self.shipper, self.backup = tasks.shipping, tasks.backup
+        self.shipper.startService()
+        self.backup.startService()
+        self.until(self.archive.backups)
+        self.states: dict[int, dict[str, object]] = {}  # by index
+
+    def tearDown(self) -> None:
+        self.shipper.stopService()
+        self.backup.stopService()
+        super().tearDown()
+
+    def put(self, count: int) -> None:
+        """Write about 1,000 bytes of backlog each time, in much less than the interval of the checks."""
+        state = self.alone.member.state
+        for number in range(count):
+            self.done(self.alone.put(b"k", b"%600d" % number))
+            self.states[state.applier.applied_index] = self.successResultOf(state.database.run_after_flush(state_in))
+            self.assertLessEqual(self.shipper.backlog.size_bytes, self.shipper.backlog.limit_bytes)
+
+    def assert_restores(self, index: int) -> None:
+        backend = MemoryBackend()
+        restored = restore_moment(self.archive, Target(last=index), backend, self.alone.member.config)
+        self.assertEqual((restored.moment.last, state_in(backend)), (index, self.states[index]))
+
+    def test_a_burst(self) -> None:
+        """More than the limit between two checks leaves no gap, as long as the place keeps up."""
+        began_s = self.clock.seconds()
+        self.put(40)
+        self.assertLess(self.clock.seconds() - began_s, shipping.CHECK_S)
+        self.run_for(11.0)
+        self.assertEqual(len(spans_of(self.archive)), 1)
+        for index in list(self.states)[::13]:
+            self.assert_restores(index)
+
+    def test_a_write_that_hangs(self) -> None:
+        """Its entries count towards the limit. When it ends, they can be restored, and a snapshot ends the gap."""
+        thread = self.shipper.worker
+        thread.held = True
+        self.put(5)
+        written = max(self.states)
+        thread.step()  # lists the pieces, and begins to write
+        self.put(40)
+        self.assertGreater(self.shipper.backlog.size_bytes, 0.9 * backlog.MAX_BYTES)
+        thread.release()
+        self.run_for(11.0)
+        self.assertEqual(self.shipper.backlog.size_bytes, 0)
+        self.assert_restores(written - 2)
+        self.assert_restores(max(self.states))
+        self.assertIn("gap", str(self.assertRaises(BackupError, self.assert_restores, written + 2)))
+
+    def test_a_place_that_fails(self) -> None:
+        """A large backlog causes no attempt after each batch, and the outage is logged once."""
+        self.place.is_down = True
+        with capturedLogs() as events:
+            self.put(10)
+            self.run_for(2 * shipping.RETRY_S + 1.5)
+        _, failures = (each.samples[0].value for each in self.shipper.collect())
+        errors = [each for each in events if each["log_level"] is LogLevel.error]
+        self.assertEqual((failures, len(errors)), (3, 1))
+        self.place.is_down = False
+        self.run_for(11.0)
+        self.assert_restores(max(self.states))

@@ -1,0 +1,52 @@
+"""A place in memory, and the backup tasks of a member in memory."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from tests.support.station import HeldWorker, Station
+from twistedkv.server.backup.archive import place_at
+from twistedkv.server.backup.place import BackupError, Place
+from twistedkv.server.tasks.background import DataTasks, data_tasks
+
+
+class MemoryPlace:
+    """A :class:`Place` that fails while ``is_down`` is true."""
+
+    def __init__(self, wants_compression: bool = True) -> None:
+        self.wants_compression = wants_compression
+        self.objects: dict[str, bytes] = {}
+        self.is_down = False
+
+    def __str__(self) -> str:
+        return "memory"
+
+    def names(self, folder: str = "", after: str = "") -> list[str]:
+        below = [name.removeprefix(folder) for name in self._reach() if name.startswith(folder)]
+        return sorted(name for name in below if "/" not in name and name > after)
+
+    def size(self, name: str) -> int | None:
+        return len(self.objects[name]) if name in self._reach() else None
+
+    def write(self, name: str, parts: Iterable[bytes], reread: bool = True) -> None:
+        self._reach()[name] = b"".join(parts)
+
+    def read(self, name: str) -> Iterator[bytes]:
+        if name not in self._reach():
+            raise BackupError(f"{self}/{name} does not exist")
+        yield self.objects[name]
+
+    def delete(self, name: str) -> None:
+        self._reach().pop(name, None)
+
+    def _reach(self) -> dict[str, bytes]:
+        if self.is_down:
+            raise BackupError(f"{self} is down")
+        return self.objects
+
+
+def tasks_of(station: Station, place: Place | None = None) -> DataTasks:
+    """The tasks of a running member, not started yet. Each has a HeldWorker. The default place is ``--backup-dir``."""
+    return data_tasks(
+        station.member, new_worker=HeldWorker, new_place=lambda config: place or place_at(config.backup_dir)
+    )

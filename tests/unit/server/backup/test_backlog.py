@@ -1,0 +1,108 @@
+"""The entries that wait to be shipped."""
+
+from __future__ import annotations
+
+import contextlib  # trial gives a meaning to a name "suppress" in a test module
+from random import Random
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from twistedkv.raft.messages import Entry
+from twistedkv.server.backup import backlog
+from twistedkv.server.backup.backlog import BATCH_BYTES, ENTRY_BYTES, Backlog
+
+LIMIT_BYTES = 10_000
+DATA_BYTES = 1000 - BATCH_BYTES - ENTRY_BYTES  # so that a batch of one entry takes 1,000 bytes
+
+
+class BacklogTests(SynchronousTestCase):
+    def setUp(self) -> None:
+        self.patch(backlog, "MAX_BYTES", LIMIT_BYTES)
+        self.backlog = Backlog()
+        self.last = 0
+
+    def add(self, batches: int = 1, entries: int = 1, data_bytes: int = DATA_BYTES) -> None:
+        for _ in range(batches):
+            batch = [Entry(1, self.last + 1 + each, bytes(data_bytes)) for each in range(entries)]
+            self.last += entries
+            self.backlog.add(batch, time_ms=0, is_exact=True, revision=self.last)
+
+    def indexes(self) -> list[int]:
+        return [each for each in range(self.last + 2) if self.backlog.entry_at(each) is not None]
+
+    def write(self, piece_bytes: int = LIMIT_BYTES, before: int | None = None) -> list[int]:
+        with self.backlog.writing(piece_bytes, before) as batches:
+            return [entry.index for batch in batches for entry in batch.entries]
+
+    def test_forgetting(self) -> None:
+        """It may end within a batch, and frees the memory."""
+        self.add(2, entries=3)
+        self.backlog.forget(4)
+        self.assertEqual((self.indexes(), self.backlog.size_bytes), ([5, 6], 2000 - BATCH_BYTES))
+        self.backlog.forget(6)
+        self.assertEqual((bool(self.backlog), self.backlog.size_bytes, self.backlog.waiting_s(9)), (False, 0, 0))
+
+    def test_where_a_piece_ends(self) -> None:
+        """It ends after its size, where the backups continue, or at a hole."""
+        self.add(7)
+        self.last += 5
+        self.add(1)
+        pieces = [self.write(piece_bytes=2500), self.write(before=6), self.write(), self.write()]
+        self.assertEqual(pieces, [[1, 2, 3], [4, 5], [6, 7], [13]])
+
+    def test_a_failed_write(self) -> None:
+        """Its entries stay."""
+        self.add(2)
+        with contextlib.suppress(OSError), self.backlog.writing(LIMIT_BYTES, None):
+            raise OSError
+        self.assertEqual(self.write(), [1, 2])
+
+    def test_the_oldest_are_dropped(self) -> None:
+        """That happens as soon as the limit is exceeded, and their age still counts."""
+        self.backlog.set_time(1.0)
+        self.add(1)
+        self.backlog.set_time(5.0)
+        self.add(9)
+        self.assertEqual(self.backlog.size_bytes, LIMIT_BYTES)
+        self.add(1)
+        self.assertEqual((self.indexes(), self.backlog.waiting_s(7.0)), (list(range(3, 12)), 6.0))
+
+    def test_a_batch_above_the_limit(self) -> None:
+        """Its end is kept, even if that is a single entry above the limit."""
+        self.add(entries=100)
+        self.assertEqual(self.indexes(), list(range(89, 101)))
+        self.add(data_bytes=2 * LIMIT_BYTES)
+        self.assertEqual(self.indexes(), [101])
+
+    def test_a_write_that_hangs(self) -> None:
+        """Its entries take memory, so later ones are dropped in their place."""
+        self.add(4)
+        with self.backlog.writing(LIMIT_BYTES, None):
+            self.add(16)
+            self.assertEqual(self.indexes(), [1, 2, 3, 4, *range(15, 21)])
+            self.assertEqual(self.backlog.size_bytes, 1000 * len(self.indexes()))
+            self.assertLessEqual(self.backlog.size_bytes, LIMIT_BYTES)
+        self.assertEqual(self.indexes(), list(range(15, 21)))
+
+    def test_random_use(self) -> None:
+        """The size is always within the limit and covers all entries, and the newest entry is never dropped."""
+        random = Random(1)
+        for _ in range(60):
+            with contextlib.suppress(OSError), contextlib.ExitStack() as writing:
+                if self.backlog and random.random() < 0.7:
+                    writing.enter_context(self.backlog.writing(random.choice([1, 3000, 50_000]), None))
+                for _ in range(random.randrange(1, 6)):
+                    self.add(entries=random.choice([1, 1, 5]), data_bytes=random.choice([0, 500, 3000, 15_000]))
+                    self.assertIsNotNone(self.backlog.entry_at(self.last))
+                    self.assert_size()
+                if random.random() < 0.5:
+                    raise OSError
+            self.assert_size()
+            self.backlog.forget(self.last - random.randrange(20))
+        self.backlog.forget(self.last)
+        self.assertEqual(self.backlog.size_bytes, 0)
+
+    def assert_size(self) -> None:
+        entries = filter(None, map(self.backlog.entry_at, range(self.last - 80, self.last + 1)))
+        self.assertLessEqual(sum(ENTRY_BYTES + len(each.data) for each in entries), self.backlog.size_bytes)
+        self.assertLessEqual(self.backlog.size_bytes, self.backlog.limit_bytes)

@@ -1,0 +1,71 @@
+"""Backups that a release has written are read, and written in the same way.
+
+``testdata/27f6853e.tar.xz`` is the ``--backup-dir`` of a single member of that commit. The member wrote a snapshot,
+applied a put and a login, and then set the key ``a`` to each of :data:`VALUES`. It was killed after the third value, so
+the next process shipped that one without an exact time.
+"""
+
+from __future__ import annotations
+
+import gzip
+import tarfile
+from pathlib import Path
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.unit.server.backup.support import MemoryPlace
+from twistedkv.config.load import load_config
+from twistedkv.server.backup.archive import Archive
+from twistedkv.server.backup.changes import Applied, read_piece, write_piece
+from twistedkv.server.backup.names import Taken, folder_of
+from twistedkv.server.backup.replay import restore_moment
+from twistedkv.server.backup.spans import Target
+from twistedkv.storage.backend import MAX_MAIN, last_of
+from twistedkv.storage.memory import MemoryBackend
+
+SERIES = "f5b165224a58b791"
+VALUES = [b"exact", b"exact, later", b"before the crash", b"after the crash"]  # the revisions 3 to 6
+BEGAN_MS = 1_699_999_200_000
+
+
+class ReleasedTests(SynchronousTestCase):
+    def setUp(self) -> None:
+        self.place = MemoryPlace(wants_compression=False)
+        with tarfile.open(Path(__file__).parent / "testdata" / "27f6853e.tar.xz") as tar:
+            for each in tar:
+                if each.isfile():
+                    self.place.objects[each.name.removeprefix("./")] = tar.extractfile(each).read()
+        self.archive = Archive(self.place, None)
+
+    def restored(self, target: Target) -> tuple[list[bytes], bool]:
+        """The values of the key so far, and whether the moment is vague."""
+        backend = MemoryBackend()
+        found = restore_moment(self.archive, target, backend, load_config({}, {}))
+        return [row.value for row in backend.scan(0, last_of(MAX_MAIN), 100) if row.key == b"a"], found.is_vague
+
+    def test_moments(self) -> None:
+        """They are found by time, revision and index, and a time that is not exact is recognized."""
+        self.assertEqual(self.restored(Target()), (VALUES, False))
+        self.assertEqual(self.restored(Target(time_ms=BEGAN_MS + 13_000)), (VALUES[:1], False))
+        self.assertEqual(self.restored(Target(time_ms=BEGAN_MS + 26_000)), (VALUES[:2], True))
+        self.assertEqual(self.restored(Target(revision=5)), (VALUES[:3], False))
+        self.assertEqual(self.restored(Target(last=3)), ([], False))
+
+    def test_pieces_are_written_alike(self) -> None:
+        """Names and content are equal. The compressed bytes may differ, because they depend on the version of zlib."""
+        ours = MemoryPlace()
+        pieces = self.archive.changes(SERIES).pieces
+        self.assertEqual(len(pieces), 3)
+        for piece in pieces:
+            content = read_piece(self.archive, SERIES, piece)
+            batches = [Applied([each.entry], each.time_ms, each.is_exact, piece.revision) for each in content.changes]
+            write_piece(Archive(ours, None), batches, series=SERIES, member_id=1, options=content.options)
+            name = folder_of(SERIES) + piece.name
+            self.assertEqual(gzip.decompress(ours.objects[name]), gzip.decompress(self.place.objects[name]))
+
+    def test_snapshots_are_named_alike(self) -> None:
+        """So are their bases."""
+        ours = MemoryPlace(wants_compression=False)
+        began_s = BEGAN_MS / 1000
+        Archive(ours, None).add(Taken(began_s, began_s + 0.0205, 1, 3, 1, 9, SERIES), [])
+        self.assertEqual(set(ours.objects), {name for name in self.place.objects if name.endswith(".db")})

@@ -1,0 +1,347 @@
+"""Automatic backups (``--backup-dir``).
+
+Time is divided into intervals, such as the hours of a day, and each directory gets one backup in each interval. All
+members may have the same options. They take turns, the leader last, and a member writes a backup only if the directory
+has none for the current interval. So members that share a directory write one backup together, whichever of them is
+down or cannot reach it, and members with directories of their own write one each. Only backups of the cluster's own
+series count; see :mod:`twistedkv.server.backup.names`. A bucket is treated like a directory.
+
+The state is first copied to a temporary file in the data directory, like a snapshot for a client. Another thread then
+copies that to the backup directory. So a slow or hanging file system there neither delays the member nor keeps it from
+deleting old revisions.
+"""
+
+from __future__ import annotations
+
+import errno
+import hashlib
+import os
+import shutil
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from prometheus_client.metrics_core import Metric
+from prometheus_client.registry import Collector
+from twisted.internet.interfaces import IReactorTime
+from twisted.logger import Logger
+
+from twistedkv.config.types import Retention
+from twistedkv.errors import KVError
+from twistedkv.raft.node import RaftNode
+from twistedkv.server.backup.archive import Archive
+from twistedkv.server.backup.names import Backup, Taken
+from twistedkv.server.backup.place import PART_BYTES, BackupError, Directory, explained
+from twistedkv.server.backup.spans import spans_of
+from twistedkv.server.core.reads import ReadIndexQueue
+from twistedkv.server.etcdfiles.writer import StateCopy, copy_state
+from twistedkv.server.metrics.metrics import single
+from twistedkv.server.parts import Cluster
+from twistedkv.server.persistence.database import MemberState
+from twistedkv.server.persistence.quota import Quota
+from twistedkv.server.persistence.worker import StorageWorker
+from twistedkv.storage.backend import BackendError
+from twistedkv.waiting.periodic import PeriodicTask
+
+CHECKS_PER_INTERVAL: Final = 20
+MAX_CHECK_S: Final = 60.0  # between two checks of the directory
+RETRIES_PER_INTERVAL: Final = 10
+MAX_RETRY_S: Final = 600.0
+HANGS_S: Final = 600.0  # a backup that takes longer is logged
+PAUSE_S: Final = 0.02  # between two steps of copying, which take about 10 ms each
+
+_OTHER_SERIES: Final = (
+    "{directory} has {count} backups with this cluster ID from another cluster, from before a restore or from an "
+    "earlier release; this cluster deletes only its own, whose names have -{series}.db"
+)
+
+_log = Logger()
+
+
+class _Stored(NamedTuple):
+    backup: Backup
+    size_bytes: int
+
+
+@dataclass(kw_only=True, eq=False)
+class AutoBackup(PeriodicTask, Collector):
+    """Writes the backups of a member, and reports them as metrics.
+
+    Args:
+        worker: a thread for this task only, which the task starts and stops. It may hang.
+        every_s: the length of an interval.
+        data_dir: for the temporary copy.
+        quota: knows the size of the database.
+        ensure_series: gives the cluster a series unless it has one.
+    """
+
+    archive: Archive
+    worker: StorageWorker
+    every_s: float
+    keep: Retention
+    data_dir: Path
+    state: MemberState
+    cluster: Cluster
+    node: RaftNode
+    reads: ReadIndexQueue
+    quota: Quota
+    clock: IReactorTime
+    wall_s: Callable[[], float]
+    ensure_series: Callable[[], Awaitable[None]]
+
+    expected_errors = (BackupError, BackendError, KVError)
+
+    def __post_init__(self) -> None:
+        super().__init__(self.clock, min(self.every_s / CHECKS_PER_INTERVAL, MAX_CHECK_S))
+        self._started_s = 0.0
+        self._has_listed = False  # whether the place could be read since the start
+        self._has_reported_hang = False  # of the current check
+        self._gap_checks_wanted = 0  # the number of calls of check_changes()
+        self._gap_checks_done = 0  # how many of those calls a finished check has dealt with
+        self._wanted_key: str | None = None  # the ID that key_changed() was given
+        self._written_key: str | None = None  # the ID of the key of this member's last backup
+        self._newest: _Stored | None = None  # in the place, whoever wrote it
+        self._took_s = 0.0  # for the last backup that this member wrote
+        self._failures = 0
+
+    def startService(self) -> None:
+        """Start the task, and write a backup now if it is due."""
+        self.worker.start()
+        self._started_s = self.clock.seconds()
+        super().startService()
+        self.check_now()
+
+    def stopService(self) -> None:
+        """Stop the task, and abandon a backup in progress. Does not wait for the thread, which may hang."""
+        super().stopService()
+        self.worker.stop()
+
+    def check_changes(self) -> None:
+        """Write a backup out of turn if the newest changes in the place have no snapshot to start from."""
+        self._gap_checks_wanted += 1
+        self.delay_checks(0)  # changes have just been written, so the place works again
+        self.check_now()
+
+    def key_changed(self, key: str) -> None:
+        """Write a backup out of turn, so that the newest moment can be restored with this key alone.
+
+        Each member does so, because another one may have shipped changes with a former key until now.
+        """
+        self._wanted_key = key
+        self.check_now()
+
+    def tick(self) -> None:
+        """Report a backup that hangs."""
+        if self.busy_s > HANGS_S and not self._has_reported_hang:
+            self._has_reported_hang = True
+            _log.error(
+                "the automatic backup to {place} has not finished after {minutes:.0f} min; if its file does not grow, "
+                "check that the file system responds",
+                place=str(self.archive.place),
+                minutes=HANGS_S / 60,
+            )
+
+    async def check(self) -> None:
+        """Write a backup if this member has a reason to."""
+        self._has_reported_hang = False
+        series = await self._series()
+        now_s = self.wall_s()
+        self._newest = await self.worker.run(self._find_newest, series, now_s)
+        is_due = await self._is_due(now_s)
+        gap_checks = self._gap_checks_wanted  # later calls are left to the next check
+        if self._lacks_wanted_key() or (is_due and self._has_turn()):
+            await self._back_up(series)
+        elif gap_checks > self._gap_checks_done:
+            has_gap = await self.worker.run(self._ends_with_gap, series)
+            if has_gap:
+                await self._back_up(series)
+        self._gap_checks_done = gap_checks
+
+    def failed(self, error: BaseException) -> None:
+        self._failures += 1
+        self.delay_checks(min(self.every_s / RETRIES_PER_INTERVAL, MAX_RETRY_S))
+
+    def report(self, error: BaseException) -> None:
+        reason = str(error)
+        if isinstance(error, KVError):
+            reason = f"the members do not confirm that this one is up to date: {error.text}"
+        _log.error("the automatic backup failed: {reason}", reason=reason)
+
+    def collect(self) -> Iterator[Metric]:
+        """The metrics; time and size are those of the newest backup in the place, whichever member wrote it."""
+        taken_s = self._newest.backup.taken_s if self._newest else 0
+        size_bytes = self._newest.size_bytes if self._newest else 0
+        text = "Interval between automatic backups."
+        yield single("twistedkv_backup_interval_seconds", "gauge", text, self.every_s)
+        text = "Time of the newest automatic backup, in seconds since 1970; 0 if there is none."
+        yield single("twistedkv_backup_last_success_timestamp_seconds", "gauge", text, taken_s)
+        text = "Size of the newest automatic backup."
+        yield single("twistedkv_backup_last_size_bytes", "gauge", text, size_bytes)
+        text = "Duration of the last automatic backup by this member."
+        yield single("twistedkv_backup_last_duration_seconds", "gauge", text, self._took_s)
+        yield single("twistedkv_backup_failures_total", "counter", "Failed automatic backups.", self._failures)
+
+    # --- whether to write a backup -----------------------------------------------------------------------
+
+    async def _series(self) -> str:
+        """The series of the cluster. A leader that runs etcd or an earlier release sets none, so any member may."""
+        applier = self.state.applier
+        if not applier.series:
+            await self.reads.until_readable()  # it may be in an entry that is not applied yet
+        if not applier.series:
+            await self.ensure_series()
+        return applier.series
+
+    async def _is_due(self, now_s: float) -> bool:
+        """Whether the current interval has no backup that changes can continue."""
+        if self._newest is None:
+            return True
+        backup = self._newest.backup
+        if self._interval_of(backup.taken_s) < self._interval_of(now_s):
+            return True
+        # A member of an earlier release writes no base, and may be the first to write in every interval.
+        bases = await self.worker.run(self.archive.bases, backup.series)
+        return all(each.snapshot != backup.name for each in bases)
+
+    def _interval_of(self, time_s: float) -> float:
+        """The number of the interval that has this time of day."""
+        return time_s // self.every_s
+
+    def _lacks_wanted_key(self) -> bool:
+        return self._wanted_key is not None and self._wanted_key != self._written_key
+
+    def _has_turn(self) -> bool:
+        """Whether the members before this one have had enough time. All turns begin in the first half of an interval.
+
+        The leader is last, and the others are in the order of their IDs.
+        """
+        me = self.cluster.member_id
+        line = sorted({me, *self.cluster.membership.members}, key=lambda each: (each == self.node.leader, each))
+        turn_s = self.every_s / 2 * line.index(me) / len(line)
+        in_interval_s = self.wall_s() % self.every_s
+        running_s = self.clock.seconds() - self._started_s  # members that start together take turns, too
+        return min(in_interval_s, running_s) >= turn_s
+
+    # --- writing a backup --------------------------------------------------------------------------------
+
+    async def _back_up(self, series: str) -> None:
+        began_s = self.clock.seconds()
+        if await self._went_back_in_time(series):
+            return  # the shipper is about to begin a new series
+        await self._make_room()
+        stored = await self._copy_to_place()
+        if stored is None:
+            return
+        self._newest = stored
+        self._took_s = self.clock.seconds() - began_s
+        _log.info(
+            "wrote a backup of revision {revision} to {path}, {size} bytes",
+            revision=stored.backup.revision,
+            path=f"{self.archive.place}/{stored.backup.name}",
+            size=stored.size_bytes,
+        )
+        try:
+            await self.worker.run(self.archive.prune, stored.backup, self.keep)
+        except BackupError as error:  # the next backup tries again, and should not be delayed
+            self._failures += 1
+            _log.error("the automatic backup was written, but cleaning up after it failed: {error}", error=error)
+
+    async def _went_back_in_time(self, series: str) -> bool:
+        """Catch up with the cluster, and return whether the place has changes that the cluster lacks."""
+        applier = self.state.applier
+        later = await self.worker.run(self.archive.pieces, series, reaching=applier.applied_index + 1)
+        await self.reads.until_readable()
+        return bool(later) and later[-1].last > applier.applied_index
+
+    async def _make_room(self) -> None:
+        if self._newest is not None:
+            # Its writer may have been killed before it pruned, and the directory may be too full for another backup.
+            with suppress(BackupError):  # reported after the backup if it lasts
+                await self.worker.run(self.archive.prune, self._newest.backup, self.keep)
+        await self.worker.run(self._check_space, self.quota.size.total)
+
+    async def _copy_to_place(self) -> _Stored | None:
+        """Copy the state to a temporary file, and that to the place. Returns None if the task was stopped."""
+        began_s = self.wall_s()
+        with explained(self.data_dir):
+            copy = await copy_state(self.state, self.data_dir, wanted=lambda: bool(self.running), pause_s=PAUSE_S)
+        if copy is None:
+            return None
+        taken = Taken(
+            began_s=began_s,
+            done_s=self.wall_s(),
+            revision=copy.revision,
+            last=copy.meta.index,
+            member_id=self.cluster.member_id,
+            cluster_id=self.cluster.cluster_id,
+            series=copy.series,
+        )
+        key = self.archive.keyring.current if self.archive.keyring else None  # it may change during the write
+        try:
+            stored = await self.worker.run(self._write, copy, taken)
+        finally:
+            copy.discard(self.state.database)
+        self._written_key = key
+        return stored
+
+    # --- on the task's thread ----------------------------------------------------------------------------
+
+    def _find_newest(self, series: str, now_s: float) -> _Stored | None:
+        """The newest backup of the series."""
+        of_cluster = [each for each in self.archive.backups() if each.cluster == f"{self.cluster.cluster_id:x}"]
+        own = [each for each in of_cluster if each.series == series]
+        if not self._has_listed:
+            self._has_listed = True
+            self._after_first_listing(series, other_series=len(of_cluster) - len(own))
+        for backup in reversed(own):
+            if self._interval_of(backup.taken_s) > self._interval_of(now_s):  # a clock was wrong, or is wrong now
+                continue
+            size_bytes = self.archive.place.size(backup.name)
+            if size_bytes is not None:  # otherwise another member has just deleted it
+                return _Stored(backup, size_bytes)
+        return None
+
+    def _after_first_listing(self, series: str, other_series: int) -> None:
+        with suppress(BackupError):  # backups can still be written, and pruning reports the file when it is a day old
+            self.archive.delete_incomplete(self.cluster.member_id, series)
+        if other_series:
+            _log.info(_OTHER_SERIES, directory=str(self.archive.place), count=other_series, series=series)
+
+    def _ends_with_gap(self, series: str) -> bool:
+        """Whether the newest changes have no snapshot to start from."""
+        spans = spans_of(self.archive, series)
+        return bool(spans) and not spans[-1].can_be_continued
+
+    def _check_space(self, size_bytes: int) -> None:
+        """Fail before the temporary copy could fill the disk that the member needs for its log.
+
+        Args:
+            size_bytes: of the database. The same number of bytes must stay free after the copy.
+        """
+        needed_bytes = 2 * size_bytes
+        place = self.archive.place
+        if isinstance(place, Directory):
+            with explained(place.path):
+                if shutil.disk_usage(place.path).free < size_bytes:
+                    raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+                if place.path.stat().st_dev == self.data_dir.stat().st_dev:
+                    needed_bytes += size_bytes
+        with explained(self.data_dir):
+            if shutil.disk_usage(self.data_dir).free < needed_bytes:
+                raise OSError(errno.ENOSPC, "not enough space for a temporary copy of the database")
+
+    def _write(self, copy: StateCopy, taken: Taken) -> _Stored:
+        backup = self.archive.add(taken, self._with_checksum(copy))
+        return _Stored(backup, self.archive.place.size(backup.name) or 0)
+
+    def _with_checksum(self, copy: StateCopy) -> Iterator[bytes]:
+        """The parts of the copy, and then their SHA-256."""
+        digest = hashlib.sha256()
+        with explained(self.data_dir):
+            for part in iter(partial(copy.read, PART_BYTES), b""):
+                digest.update(part)
+                yield part
+        yield digest.digest()

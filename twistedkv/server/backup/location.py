@@ -1,0 +1,59 @@
+"""Finds out what the name in a command means: a file, one object of a bucket, or a place with many backups."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import NamedTuple
+
+from twistedkv.server.backup.archive import Archive
+from twistedkv.server.backup.bucket import SCHEME, Bucket
+from twistedkv.server.backup.names import COMPRESSED, DATABASE
+from twistedkv.server.backup.place import BackupError, Directory, Place
+
+
+class Location(NamedTuple):
+    """A whole place, or a single snapshot in a bucket."""
+
+    place: Place
+    name: str = ""  # of the single snapshot
+
+    @property
+    def is_whole_place(self) -> bool:
+        """Whether this is a directory or a prefix in a bucket."""
+        return not self.name
+
+
+def locate(where: str, *, wants_place: bool) -> Location | None:
+    """What a path or an ``s3://`` URL means; None for a path that is not a directory. May block.
+
+    Args:
+        wants_place: the command has an option that only makes sense for a whole place.
+
+    Raises:
+        BackupError: the URL is invalid, or ``wants_place`` is true and the bucket cannot be listed.
+    """
+    if not where.startswith(SCHEME):
+        return Location(Directory(Path(where))) if Path(where).is_dir() else None
+    whole = Location(Bucket(where))
+    has_prefix = "/" in where.removeprefix(SCHEME)
+    if not has_prefix or not where.endswith((DATABASE, COMPRESSED)):
+        return whole
+    folder, _, name = where.rpartition("/")
+    return _resolve(whole, Location(Bucket(folder), name), wants_place=wants_place)
+
+
+def _resolve(whole: Location, single: Location, *, wants_place: bool) -> Location:
+    """Choose between the two meanings of a URL that ends like a snapshot, because a prefix may end like that, too.
+
+    The URL means what the bucket has under that name. If the bucket has both or neither, ``wants_place`` decides.
+    """
+    try:
+        has_object = single.place.size(single.name) is not None
+        has_backups = bool(Archive(whole.place, keyring=None).backups())  # listing them needs no key
+    except BackupError:
+        if wants_place:
+            raise
+        return single  # a user may be allowed to read or write one object, but not to list the bucket
+    if has_object == has_backups:
+        return whole if wants_place else single
+    return whole if has_backups else single

@@ -1,0 +1,113 @@
+"""Saves and reads single snapshots for commands such as ``snapshot save`` and ``snapshot status``. All of this blocks.
+
+The commands talk to the server and to the user, and :mod:`twistedkv.server.backup.location` interprets their arguments.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import IO, NamedTuple
+
+from twistedkv.server.backup.archive import Archive, Fetched, no_progress, path_of
+from twistedkv.server.backup.location import Location
+from twistedkv.server.backup.names import Backup, Taken
+from twistedkv.server.backup.place import BackupError, Directory, Place, parts_of
+from twistedkv.server.etcdfiles.database import SnapshotDamagedError
+from twistedkv.server.etcdfiles.packed import unpacked
+from twistedkv.server.etcdfiles.saved import revision_of, snapshot_status
+from twistedkv.server.snapshot.load import open_etcd_file
+from twistedkv.storage.encryption.scratch import temporary_file
+from twistedkv.storage.encryption.streams import sealed_stream
+from twistedkv.storage.keyring import Keyring
+
+
+class Downloaded(NamedTuple):
+    """A snapshot that a server has sent."""
+
+    file: IO[bytes]  # from temporary_snapshot()
+    member_id: int
+    cluster_id: int
+    began_s: float  # since 1970
+    done_s: float
+
+
+def temporary_snapshot(place: Place | None, keyring: Keyring | None) -> IO[bytes]:
+    """A file for a download that cannot go straight to its destination; in ``place`` if that is a directory."""
+    directory = place.path if isinstance(place, Directory) else None
+    return temporary_file(is_encrypted=keyring is not None, directory=directory)
+
+
+def save_encrypted(file: IO[bytes], output: IO[bytes], keyring: Keyring) -> None:
+    """Write the snapshot in ``file`` to ``output``, encrypted."""
+    file.seek(0)
+    output.writelines(sealed_stream(keyring, parts_of(file), authority={}))
+
+
+def save_to_place(archive: Archive, downloaded: Downloaded, name: str) -> Backup:
+    """Store a snapshot under ``name``. If that is empty, the snapshot is stored like an automatic backup.
+
+    Raises:
+        BackupError: it cannot be stored.
+        SnapshotDamagedError: the server has not sent a valid snapshot.
+    """
+    with open_etcd_file(path_of(downloaded.file)) as saved:
+        taken = Taken(
+            began_s=downloaded.began_s,
+            done_s=downloaded.done_s,
+            revision=revision_of(saved),
+            last=saved.index,
+            member_id=downloaded.member_id,
+            cluster_id=downloaded.cluster_id,
+            series=saved.series,
+        )
+    downloaded.file.seek(0)
+    parts = parts_of(downloaded.file)
+    if not name:
+        return archive.add(taken, parts)
+    archive.write(name, parts)
+    return taken.as_backup(is_compressed=False)._replace(name=name)
+
+
+def newest_in(place: Place) -> Location:
+    """The newest snapshot in a place.
+
+    Raises:
+        BackupError: there is none, or the place cannot be listed.
+    """
+    backups = Archive(place, keyring=None).backups()  # listing them needs no key
+    if not backups:
+        raise BackupError(f"{place} has no snapshot")
+    return Location(place, backups[-1].name)
+
+
+@contextmanager
+def snapshot_at(location: Location, keyring: Keyring | None) -> Iterator[Fetched]:
+    """The plain content of a single snapshot in a place."""
+    archive = Archive(location.place, keyring)
+    with archive.fetched(location.name, no_progress) as fetched, _database_errors(fetched.path):
+        yield fetched
+
+
+@contextmanager
+def snapshot_in(file: IO[bytes], name: str, keyring: Keyring | None) -> Iterator[Fetched]:
+    """The plain content of the snapshot in a file or a pipe; see :func:`unpacked`."""
+    authority: dict[str, str] = {}
+    with unpacked(file, name, keyring, authority) as path, _database_errors(path):
+        yield Fetched(path, authority)
+
+
+@contextmanager
+def _database_errors(path: Path) -> Iterator[None]:
+    """Add to an error about the checksum what is wrong with the database, for example that it is truncated."""
+    try:
+        yield
+    except SnapshotDamagedError as error:
+        try:
+            with open_etcd_file(path) as file:
+                snapshot_status(file, no_progress)
+        except SnapshotDamagedError as fault:
+            if str(fault) not in str(error):
+                raise SnapshotDamagedError(f"{error}; {fault}") from None
+        raise

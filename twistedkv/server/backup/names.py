@@ -1,0 +1,167 @@
+"""The objects in a place, and their names. The names alone tell what can be restored.
+
+A snapshot's name is like ``twistedkv-20261224T050000Z-r1234-8e9e05c52164694d-cdf818194e3a8c32-5be1f0a29c7d3e48.db``:
+time in UTC, revision, the IDs of the member and its cluster, as ``endpoint status`` prints them, and the cluster's
+series. So names sort by time. A snapshot has the format of ``snapshot save``; a compressed one ends with ``.db.gz``.
+
+Several clusters can share a place. Their IDs follow from their URLs and are often equal, but the series is random
+(:mod:`twistedkv.state.cluster.levels`). Backups of etcd and of earlier releases have none. Their cluster is unknown,
+so a cluster with a series neither counts nor deletes them.
+
+The folder ``changes/SERIES`` has the *pieces* of the log. For each snapshot it also has an empty object, the *base*,
+whose name says where in the log the snapshot is.
+"""
+
+from __future__ import annotations
+
+import re
+from datetime import UTC, datetime
+from typing import Final, NamedTuple
+
+from twistedkv.server.backup.place import INCOMPLETE
+
+DATABASE: Final = ".db"
+COMPRESSED: Final = ".gz"
+BEFORE_BASES: Final = "base"  # the names of pieces sort before this, because they begin with a digit
+
+_TIME: Final = "%Y%m%dT%H%M%SZ"
+_SNAPSHOT: Final = re.compile(
+    r"twistedkv-(?P<time>\d{8}T\d{6}Z)-r(?P<revision>\d{1,19})"
+    r"-(?P<member>[0-9a-f]{1,16})-(?P<cluster>[0-9a-f]{1,16})(?:-(?P<series>[0-9a-f]{16}))?"
+    r"\.db(?:\.gz)?(?:\.part)?"
+)
+_PIECE: Final = re.compile(
+    r"(?P<last>\d{20})-(?P<first>\d+)-r(?P<revision>\d+)-t(?P<time_ms>\d+)"
+    r"-(?P<checksum>[0-9a-f]{8})-(?P<member>[0-9a-f]{1,16})\.gz(?:\.part)?"
+)
+_BASE: Final = re.compile(r"base-(?P<last>\d+)-t(?P<time_ms>\d+)-(?P<snapshot>.+)")
+
+
+class Backup(NamedTuple):
+    """A snapshot in the place. Backups sort by time."""
+
+    taken_s: float  # since 1970
+    revision: int
+    name: str
+    member: str  # the ID in hex
+    cluster: str  # the ID in hex
+    series: str  # empty if the name has none
+
+    @classmethod
+    def named(cls, name: str) -> Backup | None:
+        """The snapshot with this name, which may be incomplete; None for any other object."""
+        found = _SNAPSHOT.fullmatch(name)
+        if found is None:
+            return None
+        try:
+            taken = datetime.strptime(found["time"], _TIME).replace(tzinfo=UTC)
+        except ValueError:  # the digits are not a date
+            return None
+        return cls(
+            taken_s=taken.timestamp(),
+            revision=int(found["revision"]),
+            name=name,
+            member=found["member"],
+            cluster=found["cluster"],
+            series=found["series"] or "",
+        )
+
+    @property
+    def is_complete(self) -> bool:
+        """False while the snapshot is being written, and if its writer was killed."""
+        return not self.name.endswith(INCOMPLETE)
+
+    @property
+    def is_compressed(self) -> bool:
+        """Whether the name says so."""
+        return self.name.removesuffix(INCOMPLETE).endswith(COMPRESSED)
+
+
+class Taken(NamedTuple):
+    """What is known of a snapshot that is not in a place yet."""
+
+    began_s: float  # since 1970
+    done_s: float  # a time at which it had been taken
+    revision: int
+    last: int  # index of its last entry
+    member_id: int
+    cluster_id: int
+    series: str  # empty if the cluster has none
+
+    def as_backup(self, *, is_compressed: bool) -> Backup:
+        """The snapshot with its name."""
+        time = datetime.fromtimestamp(self.began_s, UTC).strftime(_TIME)
+        member = f"{self.member_id:x}"
+        cluster = f"{self.cluster_id:x}"
+        name = f"twistedkv-{time}-r{self.revision}-{member}-{cluster}"
+        if self.series:
+            name += f"-{self.series}"
+        name += DATABASE + COMPRESSED if is_compressed else DATABASE
+        return Backup(int(self.began_s), self.revision, name, member, cluster, self.series)
+
+
+class Base(NamedTuple):
+    """The position of a snapshot in the log. Bases sort by that position."""
+
+    last: int  # index of the snapshot's last entry
+    time_ms: int  # since 1970; the snapshot has no later change
+    snapshot: str  # the name
+
+    @classmethod
+    def named(cls, name: str) -> Base | None:
+        """The base with this name in the folder of a series; None for any other object, or an incomplete one."""
+        found = _BASE.fullmatch(name)
+        if found is None or name.endswith(INCOMPLETE):
+            return None
+        return cls(last=int(found["last"]), time_ms=int(found["time_ms"]), snapshot=found["snapshot"])
+
+    @property
+    def name(self) -> str:
+        """The name in the folder of the series."""
+        return f"base-{self.last}-t{self.time_ms}-{self.snapshot}"
+
+
+class Piece(NamedTuple):
+    """Consecutive entries of the log; see :mod:`twistedkv.server.backup.changes`. Pieces may overlap."""
+
+    last: int  # index, inclusive
+    first: int
+    revision: int  # after the last entry
+    time_ms: int  # of the last entry
+    checksum: int  # of the last entry, by which a member recognizes its own history
+    member: int  # the ID of its writer
+
+    @classmethod
+    def named(cls, name: str) -> Piece | None:
+        """The piece with this name in the folder of a series, which may be incomplete; None for any other object."""
+        found = _PIECE.fullmatch(name)
+        if found is None:
+            return None
+        return cls(
+            last=int(found["last"]),
+            first=int(found["first"]),
+            revision=int(found["revision"]),
+            time_ms=int(found["time_ms"]),
+            checksum=int(found["checksum"], 16),
+            member=int(found["member"], 16),
+        )
+
+    @property
+    def name(self) -> str:
+        """The name in the folder of the series. Names sort by ``last``."""
+        indexes = f"{before_pieces(self.last)}-{self.first}"
+        return f"{indexes}-r{self.revision}-t{self.time_ms}-{self.checksum:08x}-{self.member:x}{COMPRESSED}"
+
+    def continues(self, index: int) -> bool:
+        """Whether this piece has the entry that follows the one at ``index``."""
+        return self.first <= index + 1 <= self.last
+
+
+def folder_of(series: str) -> str:
+    """The folder with the changes of a series."""
+    return f"changes/{series}/"
+
+
+def before_pieces(last: int) -> str:
+    """A name that sorts right before the names of all pieces that end at the index ``last`` or later."""
+    return f"{last:020}"
