@@ -209,8 +209,19 @@ class KeyChangerTests(WiredCase):
         self.until_changed(NEW)
         self.assertEqual(sum(str(damaged) in each for each in self.logged(LogLevel.warn)), 1)
 
+    def test_a_first_start(self) -> None:
+        """It does not count as a change of the key, or all members of a new cluster would write a backup."""
+        changes: list[str] = []
+        self.begin(OLD)
+        self.assertTrue(self.changer.is_pending)
+        self.patch(self.changer, "on_changed", changes.append)
+        self.until_changed()
+        write_keys(self.key_file, NEW, OLD)
+        self.until_changed(NEW)
+        self.assertEqual(changes, [keyring(NEW).current])
+
     def test_backups(self) -> None:
-        """A first start causes no additional backup. A change does, so the new key alone restores the newest moment."""
+        """A change causes a backup out of turn, so the new key alone restores the newest moment."""
         self.alone.options["backup-dir"] = "unused"
         self.filled(OLD)
         archive = Archive(self.place, keyring(NEW))
