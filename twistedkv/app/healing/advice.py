@@ -36,7 +36,7 @@ def how_to_restore(config: Config, platform: Platform, keyring: Keyring | None, 
     cluster_id = Metadata.FromString(wal.metadata).ClusterID
     newest = ""
     try:
-        backups = Archive(str(platform.backup_place(config)), keyring).backups()
+        backups = Archive(platform.backup_place(config), keyring=keyring).backups()
         own = [backup for backup in backups if int(backup.cluster, 16) == cluster_id]
         if own:
             newest = f", whose newest snapshot is {own[-1].name}"

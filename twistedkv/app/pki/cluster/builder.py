@@ -71,7 +71,7 @@ def build_certificates(
         return date_of(wall_s())
 
     files = OwnFiles(config)
-    writer = RegisterWriter(applier=member.state.applier, proposer=member.requests.proposer)
+    writer = RegisterWriter(applier=member.state.applier, proposer=member.requests.proposer, random=random)
     trust = Trust(register=register, files=files, excluded_because=why_not_managed(config))
     others = OtherMembers(
         member_id=member_id,

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from itertools import islice
 from operator import attrgetter
+from random import Random
 from typing import Final, TypeVar
 
 from cryptography import x509
@@ -31,13 +32,14 @@ _USES: Final[dict[str | None, Issued.Use]] = {SERVER_NAME: Issued.SERVER, PEER_N
 class RegisterWriter:
     """Changes the register through the Raft log. Each method is done when this member has applied the change."""
 
-    def __init__(self, *, applier: Applier, proposer: Proposer) -> None:
+    def __init__(self, *, applier: Applier, proposer: Proposer, random: Random) -> None:
         self._applier = applier
         self._proposer = proposer
+        self._random = random
 
     async def raise_feature_level(self) -> None:
         """Let the cluster apply changes of the register. Afterwards, earlier releases can no longer join it."""
-        await propose_level(self._applier, self._proposer, CERTIFICATE_REGISTER)
+        await propose_level(self._applier, self._proposer, CERTIFICATE_REGISTER, random=self._random)
 
     def propose(self, records: Iterable[Record]) -> Deferred[bytes]:
         """Write all records or none. Fails with RegisterChangedError if one of them is changed after this call."""
