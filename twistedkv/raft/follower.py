@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from twistedkv.raft.confchange import Configuration
 from twistedkv.raft.log import count_within
 from twistedkv.raft.messages import Entry, Message, MessageType, ProposalDropped, ReadState, Snapshot
-from twistedkv.raft.state import NO_MEMBER, RaftState
+from twistedkv.raft.state import NO_MEMBER, RaftState, Stuck
 
 
 class Follower:
@@ -49,8 +49,7 @@ class Follower:
         state = self._state
         match message.type:
             case MessageType.HEARTBEAT:
-                state.log.commit_to(message.commit)
-                state.send(Message(MessageType.HEARTBEAT_RESPONSE, message.sender, context=message.context))
+                self._on_heartbeat(message)
             case MessageType.SNAPSHOT:
                 index = state.log.last_index if self._restore(message.snapshot) else state.log.committed
                 state.send(Message(MessageType.APPEND_RESPONSE, message.sender, index=index))
@@ -67,8 +66,18 @@ class Follower:
             case _:
                 pass  # late responses to requests from an earlier role
 
+    def _on_heartbeat(self, message: Message) -> None:
+        state = self._state
+        state.log.commit_to(message.commit)
+        response = Message(MessageType.HEARTBEAT_RESPONSE, message.sender, context=message.context)
+        response.reject = state.is_full
+        response.reject_hint = int(state.stuck is not Stuck.NO)
+        state.send(response)
+
     def _append(self, message: Message) -> None:
         state = self._state
+        if message.entries and state.is_full:
+            return  # as if it was lost: every leader repeats it, whereas a rejection would make it repeat it at once
         log = state.log
         response = Message(MessageType.APPEND_RESPONSE, message.sender, index=message.index)
         if message.index < log.committed:

@@ -15,6 +15,7 @@ from twistedkv.raft.progress import Progress, ProgressState
 from twistedkv.raft.quorum import VoteResult, joint_committed, joint_vote
 from twistedkv.raft.readindex import ReadIndex, ReadRequest
 from twistedkv.raft.state import RaftState
+from twistedkv.raft.succession import Succession
 
 
 class Leader:
@@ -28,7 +29,7 @@ class Leader:
         self._max_size_bytes = config.max_size_per_message_bytes
         self.uncommitted_bytes = 0  # payload of its entries that are not applied yet
         self._reads = ReadIndex()
-        self._reads_before_commit: list[ReadRequest] = []  # Raft thesis §6.4: until an entry of this term commits
+        self._succession = Succession(state, self._append_probe)
         self._heartbeat_elapsed = self._election_elapsed = 0  # ticks
         self.transferee = 0  # the member that leadership is being transferred to, or 0
         # The log may have a membership change up to this index. Until it is applied, no other change may be appended.
@@ -47,7 +48,7 @@ class Leader:
         """Append entries of this term, and send them to all members.
 
         Raises:
-            ProposalDropped: this node was removed or is transferring leadership, or too much is uncommitted.
+            ProposalDropped: this node was removed or is transferring leadership, or too much is not applied.
         """
         term, first = self._check_proposals(), self._log.last_index + 1
         self._append([Entry(term, index, data) for index, data in enumerate(datas, first)])
@@ -83,9 +84,16 @@ class Leader:
         # Entries without payload are always accepted: a new leader's first entry, and the end of a joint configuration.
         if size and ahead and ahead + size > self._state.config.max_uncommitted_bytes:
             raise ProposalDropped("too many uncommitted entries")
+        if size and self._state.is_full:
+            raise ProposalDropped("too many entries are not applied")
         self.uncommitted_bytes = ahead + size
         self._log.append(entries)
         self.broadcast_append()
+
+    def _append_probe(self) -> int:
+        index = self._log.last_index + 1
+        self._append([Entry(self._state.term, index, b"")])
+        return index
 
     def reduce_uncommitted(self, committed: Sequence[Entry]) -> None:
         """The driver has taken these entries, so new ones may be proposed (etcd raft.go, reduceUncommittedSize)."""
@@ -156,8 +164,8 @@ class Leader:
         return True
 
     def _maybe_send_snapshot(self, member: int, progress: Progress) -> bool:
-        if not progress.recent_active:
-            return False  # do not send megabytes to a member that does not respond
+        if not progress.recent_active or not progress.is_working:
+            return False  # do not send megabytes to a member that does not respond, or cannot install them
         snapshot = self._state.take_snapshot(member)
         if snapshot is None:
             return False
@@ -174,7 +182,7 @@ class Leader:
         if index <= log.committed or log.term(index) != self._state.term:
             return False
         log.commit_to(index)
-        self._resume_reads()
+        self._reads.resume()
         return True
 
     def commit_alone(self) -> None:
@@ -182,13 +190,7 @@ class Leader:
         log, state = self._log, self._state
         if log.committed < log.last_index and state.config.commits_alone and state.progress.keys() == {self._id}:
             log.commit_alone()
-            self._resume_reads()
-
-    def _resume_reads(self) -> None:
-        """Continue the reads that have waited for an entry of this term to be committed."""
-        if self._reads_before_commit:
-            self._reads.waiting += self._reads_before_commit
-            self._reads_before_commit = []
+            self._reads.resume()
 
     def count_own_entries(self) -> None:
         """Count this node's own durable entries towards the quorum."""
@@ -255,6 +257,8 @@ class Leader:
 
     def _on_heartbeat_response(self, message: Message, progress: Progress) -> None:
         progress.recent_active = True
+        progress.is_full = message.reject
+        progress.is_stuck = message.reject_hint != 0
         progress.is_paused_by_probe = False
         if progress.match < self._log.last_index or progress.state is ProgressState.PROBE:
             self.maybe_send_append(message.sender)
@@ -301,6 +305,10 @@ class Leader:
         if self._heartbeat_elapsed >= config.heartbeat_ticks:
             self._heartbeat_elapsed = 0
             self.heartbeat()
+        if not self.transferee:
+            successor = self._succession.tick()
+            if successor:
+                self.transfer(successor)
         return True
 
     def _has_active_quorum(self) -> bool:
@@ -322,6 +330,8 @@ class Leader:
         if target == self._id:
             self.transferee = 0  # cancels any other transfer (etcd raft.go, stepLeader)
             return
+        if progress.is_stuck:
+            return  # it would refuse, and proposals would wait in vain
         self.transferee = target
         self._election_elapsed = 0  # the transfer must complete within an election timeout
         if progress.match == self._log.last_index:
@@ -336,20 +346,16 @@ class Leader:
 
     def read(self, request: ReadRequest) -> None:
         """Complete a read when this node is known to lead, and its commit index to be current."""
-        if self._log.term(self._log.committed) != self._state.term:
-            self._reads_before_commit.append(request)
-        else:
-            self._reads.waiting.append(request)
+        has_committed = self._log.term(self._log.committed) == self._state.term  # Raft thesis §6.4
+        self._reads.add(request, postpone=not has_committed)
 
     def serve_reads(self) -> None:
         """Complete all waiting reads, or start a round of heartbeats for them."""
-        waiting = self._reads.waiting
-        if not waiting:
+        if not self._reads.waiting:
             return
         configuration = self._state.configuration
         if configuration.voters == {self._id} and not configuration.outgoing:
-            self._reads.waiting = []
-            self._complete(self._log.durable_commit, waiting)
+            self._complete(self._log.durable_commit, self._reads.take_waiting())
         else:
             self._reads.begin(self._log.committed)
             self.heartbeat(skipped=configuration.learners)  # their responses would confirm nothing
@@ -363,6 +369,11 @@ class Leader:
     def has_waiting_reads(self) -> bool:
         """Whether :meth:`serve_reads` has work."""
         return bool(self._reads.waiting)
+
+    @property
+    def pending_reads(self) -> int:
+        """The number of requests for a read index that have no answer yet."""
+        return self._reads.count
 
     def _complete(self, index: int, requests: Sequence[ReadRequest]) -> None:
         for sender, context in requests:

@@ -16,6 +16,7 @@ from twistedkv.raft.messages import Entry, Snapshot
 NO_LIMIT = (1 << 63) - 1
 
 ENTRY_OVERHEAD_BYTES = 12  # approximate size of term, index, type and lengths on the wire
+ENTRY_MEMORY_BYTES = 200  # approximate size of an entry in memory, without its data
 
 
 def payload_bytes(entries: Sequence[Entry]) -> int:
@@ -44,6 +45,9 @@ class RaftLog:
 
     def __init__(self, entries: Iterable[Entry] = (), compacted: int = 0, compacted_term: int = 0) -> None:
         self._entries = list(entries)
+        # A running total of the entries' sizes in memory: one number for the index ``compacted``, and one per entry.
+        self._totals = [0]
+        self._add_totals(self._entries)
         self.compacted = compacted
         self.compacted_term = compacted_term
         self.last_index = compacted + len(self._entries)
@@ -64,6 +68,21 @@ class RaftLog:
     def durable_commit(self) -> int:
         """The last committed entry that a crash cannot lose, because a quorum has written it."""
         return self.committed if self.committed > self._committed_alone else min(self.committed, self.stable)
+
+    @property
+    def size_bytes(self) -> int:
+        """The size of all entries in memory."""
+        return self.bytes_after(self.compacted)
+
+    @property
+    def unstable_bytes(self) -> int:
+        """The size in memory of the entries that are not durable yet."""
+        return self.bytes_after(self.stable)
+
+    def bytes_after(self, index: int) -> int:
+        """The size in memory of the entries after ``index``, which must not be above the last one."""
+        position = index - self.compacted
+        return self._totals[-1] - self._totals[position if position > 0 else 0]
 
     def term(self, index: int) -> int:
         """The term of the entry at ``index``, or 0 if the log does not have it (no entry has term 0)."""
@@ -101,9 +120,17 @@ class RaftLog:
         return (last_term, last_index) >= (self.last_term, self.last_index)
 
     def append(self, entries: Sequence[Entry]) -> None:
-        """Append a leader's own new entries."""
+        """Append entries that follow the last one."""
         self._entries += entries
+        self._add_totals(entries)
         self.last_index += len(entries)
+
+    def _add_totals(self, entries: Sequence[Entry]) -> None:
+        totals = self._totals
+        total = totals[-1]
+        for entry in entries:
+            total += len(entry.data) + ENTRY_MEMORY_BYTES
+            totals.append(total)
 
     def maybe_append(self, index: int, term: int, entries: Sequence[Entry]) -> bool:
         """Append entries from the leader if this log matches the leader's at ``index`` (Raft §5.3).
@@ -119,9 +146,11 @@ class RaftLog:
             if entry.index > self.last_index or self.term(entry.index) != entry.term:
                 if entry.index <= self.committed:
                     raise InvariantError(f"entry {entry.index} of term {entry.term} would replace a committed entry")
-                del self._entries[entry.index - self.compacted - 1 :]
-                self._entries += entries[position:]
-                self.last_index = self.compacted + len(self._entries)
+                kept = entry.index - self.compacted - 1
+                del self._entries[kept:]
+                del self._totals[kept + 1 :]
+                self.last_index = entry.index - 1
+                self.append(entries[position:])
                 self.stable = min(self.stable, entry.index - 1)
                 break
         return True
@@ -185,12 +214,14 @@ class RaftLog:
         if index > self.compacted:
             self.compacted_term = self.term(index)
             del self._entries[: index - self.compacted]
+            del self._totals[: index - self.compacted]
             self.compacted = index
 
     def restore(self, snapshot: Snapshot) -> None:
         """Replace the log with ``snapshot``, which the leader sent because it has compacted the entries before it."""
         index = snapshot.meta.index
         self._entries.clear()
+        self._totals = [0]
         self.compacted, self.compacted_term = index, snapshot.meta.term
         self.last_index = self.stable = self.committed = index
         self.snapshot = snapshot

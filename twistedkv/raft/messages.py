@@ -99,8 +99,9 @@ class Message:
     entries: Sequence[Entry] = ()
     commit: int = 0
     snapshot: Snapshot | None = None
-    reject: bool = False
-    reject_hint: int = 0
+    # In a response to a heartbeat, where etcd neither sets nor reads them, these two fields have another meaning.
+    reject: bool = False  # there: the sender is full
+    reject_hint: int = 0  # there: 1 if the sender is stuck
     context: bytes = b""
 
 

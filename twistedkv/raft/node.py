@@ -38,10 +38,11 @@ from twistedkv.raft.messages import (
 )
 from twistedkv.raft.quorum import VoteResult
 from twistedkv.raft.readindex import ReadRequest
-from twistedkv.raft.state import NO_MEMBER, RaftState
+from twistedkv.raft.state import NO_MEMBER, RaftState, Stuck
 from twistedkv.raft.validation import is_valid
 
 _LAST_TERM: Final = (1 << 64) - 1  # the wire format has no higher one
+_DEFERENCE_TIMEOUTS: Final = 5  # election timeouts for which a member that cannot apply lets the others campaign
 
 _VOTES = frozenset(RESPONSE_TO)
 _FROM_LEADER = frozenset({MessageType.APPEND, MessageType.HEARTBEAT, MessageType.SNAPSHOT})
@@ -95,6 +96,11 @@ class RaftNode(RaftState):
         return self._as_leader.transferee if self._as_leader else NO_MEMBER
 
     @property
+    def pending_reads(self) -> int:
+        """The number of requests for a read index that this node has to answer as the leader."""
+        return self._as_leader.pending_reads if self._as_leader else 0
+
+    @property
     def change_is_pending(self) -> bool:
         """Whether the log may have a membership change that is not applied yet. If so, a new one would be ignored."""
         if self._as_leader is not None:
@@ -118,11 +124,20 @@ class RaftNode(RaftState):
         self._election_elapsed += 1
         if self._election_elapsed < self._election_timeout:
             return
-        if self._is_promotable:
+        if self._is_promotable and not self._defers_to_others():
             self._election_elapsed = 0
             self.campaign()
-        elif self.config.forgets_leader:
+        elif self._is_promotable or self.config.forgets_leader:
             self.leader = NO_MEMBER
+
+    def _defers_to_others(self) -> bool:
+        """Whether this node starts no election although its timeout has passed, because it is stuck."""
+        if self.stuck is Stuck.APPLYING:
+            # Not for ever: the others may be stuck, too, or may lack entries that only this node can give them.
+            overdue_ticks = self._election_elapsed - self._election_timeout
+            return overdue_ticks < _DEFERENCE_TIMEOUTS * self.config.election_ticks
+        # It could not store its own vote, and its higher term would depose the leader when the disk is back.
+        return self.stuck is Stuck.WRITING
 
     def campaign(self, *, transfer: bool = False) -> None:
         """Start an election, unless this node leads, cannot lead, or has yet to apply a committed membership change.
@@ -249,20 +264,29 @@ class RaftNode(RaftState):
         if self._as_leader is not None:
             self._as_leader.serve_reads()
             self._as_leader.commit_alone()
-        hard_state = soft_state = None
+        hard_state = None
         must_sync = log.stable < log.last_index
         if self._hard_state != (self.term, self.vote, log.committed):
             hard_state = HardState(self.term, self.vote, log.committed)
             must_sync = must_sync or hard_state[:2] != self._hard_state[:2]
             self._hard_state = hard_state
-        if self._soft_state != (self.leader, self.role):
-            soft_state = self._soft_state = SoftState(self.leader, self.role)
+        soft_state = self.take_soft_state()
         entries, committed = log.to_persist(), log.to_apply()
         messages, responses, read_states = self.outbox.take()
         self._taken = Ready(
             soft_state, hard_state, entries, log.snapshot, committed, messages, responses, read_states, must_sync
         )
         return self._taken
+
+    def take_soft_state(self) -> SoftState | None:
+        """Return leader and role if they have changed since they were last returned, here or in a Ready.
+
+        Call it with :meth:`take_unsynced`, or a leader whose disk hangs would not learn that it was replaced.
+        """
+        if self._soft_state == (self.leader, self.role):
+            return None
+        self._soft_state = SoftState(self.leader, self.role)
+        return self._soft_state
 
     def take_unsynced(self) -> tuple[Sequence[Message], Sequence[ReadState]]:
         """Return new messages to send and reads to serve that need not wait for the disk.
@@ -340,7 +364,7 @@ class RaftNode(RaftState):
             self._count_vote(self._as_candidate, message)
         elif kind is not MessageType.TIMEOUT_NOW:
             self._as_follower.step(message)
-        elif self.leader in (sender, NO_MEMBER):
+        elif self.leader in (sender, NO_MEMBER) and self.stuck is Stuck.NO:
             self.campaign(transfer=True)
 
     def _has_lease(self) -> bool:

@@ -37,6 +37,9 @@ class Progress:
         self.pending_snapshot = 0  # index of the snapshot being sent; only in state SNAPSHOT
         self.recent_active = False  # it has responded since the last CheckQuorum
         self.is_paused_by_probe = False  # probe: waiting for an answer; replicate: the window is full
+        # What its last response to a heartbeat has said. Members of etcd and of earlier releases say neither.
+        self.is_stuck = False  # it cannot write or cannot apply
+        self.is_full = False  # it drops appends until it has written or applied earlier ones
         self.max_inflight = max_inflight
         self.max_inflight_bytes = max_inflight_bytes
         # Last index and bytes of each unacknowledged append; only in state REPLICATE.
@@ -74,7 +77,12 @@ class Progress:
     @property
     def is_paused(self) -> bool:
         """Whether no entries may be sent to the member now."""
-        return self.is_paused_by_probe or self.state is ProgressState.SNAPSHOT
+        return self.is_paused_by_probe or self.is_full or self.state is ProgressState.SNAPSHOT
+
+    @property
+    def is_working(self) -> bool:
+        """Whether the member has reported nothing that would keep it from leading, or from installing a snapshot."""
+        return not (self.is_stuck or self.is_full)
 
     @property
     def is_window_full(self) -> bool:

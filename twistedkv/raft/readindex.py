@@ -15,6 +15,8 @@ from typing import NamedTuple
 
 from twistedkv.raft.quorum import VoteResult, joint_vote
 
+MAX_READS = 4096  # pending requests, about 500 bytes each; further ones are dropped, and their senders repeat them
+
 _NUMBER = struct.Struct(">Q")  # 8 bytes, big-endian, as in etcd
 
 
@@ -38,8 +40,28 @@ class ReadIndex:
 
     def __init__(self) -> None:
         self.waiting: list[ReadRequest] = []  # reads for the next round
+        self.count = 0  # of all pending reads
+        self._postponed: list[ReadRequest] = []  # until resume()
         self._rounds = deque[_Round]()
         self._number = 0
+
+    def add(self, request: ReadRequest, *, postpone: bool) -> None:
+        """Add a read for the next round, or with ``postpone`` for the first round after :meth:`resume`."""
+        if self.count < MAX_READS:
+            self.count += 1
+            (self._postponed if postpone else self.waiting).append(request)
+
+    def resume(self) -> None:
+        """Let the postponed reads take part in the next round."""
+        if self._postponed:
+            self.waiting += self._postponed
+            self._postponed = []
+
+    def take_waiting(self) -> list[ReadRequest]:
+        """Remove and return the reads for the next round, because they need no confirmation."""
+        waiting, self.waiting = self.waiting, []
+        self.count -= len(waiting)
+        return waiting
 
     def begin(self, committed: int) -> None:
         """Start a round for all waiting reads."""
@@ -71,4 +93,6 @@ class ReadIndex:
                 if joint_vote(voters, outgoing, pending.acknowledged | {node_id: True}) is VoteResult.WON:
                     done = position + 1
         confirmed = [self._rounds.popleft() for _ in range(done)]
+        for pending in confirmed:
+            self.count -= len(pending.requests)
         return [(pending.index, pending.requests) for pending in confirmed]

@@ -3,14 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from enum import Enum
 
 from twistedkv.raft.confchange import Configuration
 from twistedkv.raft.config import RaftConfig
-from twistedkv.raft.log import RaftLog
+from twistedkv.raft.log import NO_LIMIT, RaftLog
 from twistedkv.raft.messages import FORWARDED, ConfState, Entry, HardState, Message, MessageType, ReadState, Snapshot
 from twistedkv.raft.progress import Progress
 
 NO_MEMBER = 0
+
+# A node takes no more entries while this much of its log is not applied. The last append or proposal may exceed it.
+MAX_BACKLOG_BYTES = 64 << 20
+# Messages that wait for the disk; about 200 bytes each. Further ones are dropped, as a network might drop them.
+MAX_RESPONSES = 4096
 
 # Messages that promise something durable (Raft §5.1, figure 2). That includes vote requests, which promise the log they
 # describe. Otherwise a node could lose the end of its log in a crash, ask again in the same term, and count votes that
@@ -18,6 +24,14 @@ NO_MEMBER = 0
 _AFTER_SYNC = frozenset(
     {MessageType.APPEND_RESPONSE, MessageType.VOTE, MessageType.VOTE_RESPONSE, MessageType.PRE_VOTE_RESPONSE}
 )
+
+
+class Stuck(Enum):
+    """What a member cannot do although it runs. The driver decides that; the value is for messages."""
+
+    NO = "works"
+    APPLYING = "cannot apply changes"  # it still votes and stores entries
+    WRITING = "cannot write its log"
 
 
 class Outbox:
@@ -46,7 +60,7 @@ class Outbox:
             self.messages.append(message)
         elif message.to == self._node_id:
             self.own_votes.append(message)
-        else:
+        elif len(self.responses) < MAX_RESPONSES:
             self.responses.append(message)
 
     def take(self) -> tuple[Sequence[Message], Sequence[Message], Sequence[ReadState]]:
@@ -88,6 +102,8 @@ class RaftState:
         self.term = hard_state.term
         self.vote = hard_state.vote
         self.leader = NO_MEMBER
+        self.stuck = Stuck.NO
+        self._state_index = NO_LIMIT  # see report_applied()
         self.progress: dict[int, Progress] = {}
         self.outbox = Outbox(config.id)
         self.connect(take_snapshot=lambda member: None)
@@ -110,6 +126,30 @@ class RaftState:
         """
         self.take_snapshot = take_snapshot
         self.can_take = can_take
+
+    def report_stuck(self, stuck: Stuck) -> None:
+        """Report what this member cannot do. A member that is stuck leaves the leadership to those that are not."""
+        self.stuck = stuck
+
+    def report_applied(self, index: int) -> None:
+        """Report how far the state has applied the log. Only needed by a driver that queues committed entries."""
+        self._state_index = index
+
+    @property
+    def backlog_bytes(self) -> int:
+        """The size in memory of the entries that the state has not applied: unstable, uncommitted or queued."""
+        return self.log.bytes_after(min(self._state_index, self.log.applied))
+
+    @property
+    def is_full(self) -> bool:
+        """Whether this node takes no more entries until it has written or applied some."""
+        if self.backlog_bytes < MAX_BACKLOG_BYTES:
+            return False
+        if self.leader == self.config.id:
+            return True
+        # A follower that only waits for a commit must go on: a new leader commits nothing without an entry of its own.
+        log = self.log
+        return log.stable < log.last_index or min(self._state_index, log.applied) < log.committed
 
     def send(self, message: Message) -> None:
         """Send a message from this node. If it promises something durable, it waits for the disk (etcd raft.go)."""
