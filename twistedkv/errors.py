@@ -46,7 +46,13 @@ DATABASE_FAILS: Final = "twistedkv: the database accepts no changes"
 """How the error in Maintenance.Status begins while a member works without its database."""
 
 LOG_FAILS: Final = "twistedkv: the write-ahead log cannot be written"
-"""How the error in Maintenance.Status begins while the log's disk is full, or the log's database does not answer."""
+"""How the error in Maintenance.Status begins while the log's disk is full, or its disk or database does not answer."""
+
+APPLY_WAITS: Final = "twistedkv: the member cannot apply changes"
+"""How the error in Maintenance.Status begins while committed changes wait, usually for the database."""
+
+INSTALLS_SNAPSHOT: Final = "it is installing a snapshot"
+"""The reason after :data:`APPLY_WAITS` that needs no repair."""
 
 MEMBER_WAITS: Final = "twistedkv: a new member gets no data until the v2 keys are deleted"
 """How the error in Maintenance.Status begins while a member of etcd 3.6 or later waits."""

@@ -38,7 +38,7 @@ class AccessControl:
     """Identifies callers, and refuses those without a user or without the root role where these are needed."""
 
     applier: Applier
-    when_applied: Callable[[int, Callable[[], None]], None]  # calls a function when the log is applied up to an index
+    when_applied: Callable[[int, Callable[[], None], Callable[[Exception], None]], None]  # see ApplyWait
     tokens: Tokens
     by_certificate: bool  # whether the common name of a client's certificate is its user
     call_later: Callable[..., IDelayedCall]
@@ -102,7 +102,7 @@ class AccessControl:
             if index <= self.applier.applied_index:
                 raise
             # Another member has issued the token, and this one has not applied the login yet.
-            self.when_applied(index, partial(self._retry, access, handler, call))
+            self.when_applied(index, partial(self._retry, access, handler, call), call.fail)
             return
         if access is Access.ADMIN:
             self._store.check_admin(caller)

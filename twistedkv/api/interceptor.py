@@ -20,7 +20,7 @@ from twisted.internet.interfaces import IDelayedCall
 
 from twistedkv.api.access import AccessControl
 from twistedkv.errors import Code, NoLeaderError, NotForLearnerError, RPCError
-from twistedkv.pb.methods import RANGE, SNAPSHOT, STATUS, Kind
+from twistedkv.pb.methods import LEASE_KEEP_ALIVE, RANGE, SNAPSHOT, STATUS, Kind
 from twistedkv.pb.rpc_pb2 import RangeRequest
 from twistedkv.protocols.rpc import Call, Check, Handler, MethodTable, ServerMethod
 from twistedkv.protocols.status import LogFailure
@@ -92,13 +92,19 @@ class Interceptor:
 
     def _with_leader(self, call: Call) -> None:
         method = self.table.by_path[call.method.path]
-        if not self.member.has_usable_leader:
+        if not self._has_leader_for(call):
             if self.member.is_plain_learner:
                 _check_for_learner(call)
             raise NoLeaderError
         if method.kind is not Kind.UNARY:
             self._streams.add(call)
         method.handler(call)
+
+    def _has_leader_for(self, call: Call) -> bool:
+        """A follower that is stuck still forwards keepalives, so that its clients keep their leases."""
+        return self.member.has_usable_leader or (
+            call.method.path == LEASE_KEEP_ALIVE.path and self.member.can_renew_leases
+        )
 
     # --- streams without a leader ------------------------------------------------------------------
 
@@ -111,8 +117,8 @@ class Interceptor:
 
     def _end_streams(self) -> None:
         self._leaderless = None  # new streams that require a leader are refused until there is one
-        streams = list(self._streams)
-        self._streams.clear()
+        streams = [call for call in self._streams if not self._has_leader_for(call)]
+        self._streams.difference_update(streams)
         for call in streams:
             try:
                 call.interrupt(NoLeaderError())

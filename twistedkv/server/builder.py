@@ -32,6 +32,7 @@ from twistedkv.server.core.raftdriver import RaftDriver
 from twistedkv.server.core.reactions import Reactions
 from twistedkv.server.core.reads import ReadIndexQueue
 from twistedkv.server.core.replication import Replication
+from twistedkv.server.core.watchdog import Watchdog
 from twistedkv.server.ids import RequestIds, owner_records
 from twistedkv.server.member import Member
 from twistedkv.server.parts import Cluster, Host, MemberWAL, Requests
@@ -136,6 +137,7 @@ def build_member(
         metrics=host.metrics,
         database=state.database,
         sweeper=state.sweeper,
+        compactor=wal.compactor,
         reactions=reactions,
         halt=life.halt,
     )
@@ -150,6 +152,15 @@ def build_member(
         config=host.config,
         marks=owner_records(storage.member_id, storage.cluster_id, storage.history),
     )
+    # Notices when the WAL or the apply queue makes no progress.
+    watchdog = Watchdog(
+        node=wal.node,
+        writer=wal.writer,
+        database=state.database,
+        apply_queue=apply_queue,
+        installer=installer,
+        tick_s=host.config.heartbeat_interval_ms / 1000,
+    )
     # Passes proposals to the Raft node, and its decisions to the WAL, the other members and the apply queue.
     raft_driver = RaftDriver(
         node=wal.node,
@@ -160,6 +171,7 @@ def build_member(
         apply_queue=apply_queue,
         installer=installer,
         reactions=reactions,
+        watchdog=watchdog,
         write_batch=host.write_batch,
         clock=host.reactor,
         life=life,
@@ -236,6 +248,7 @@ def _build_wal(host: Host, storage: MemberStorage, life: Lifecycle, state: Membe
         snapshot_count=config.snapshot_count,
         catch_up_entries=config.snapshot_catchup_entries,
         make_durable=state.database.make_durable,
+        database_bytes=lambda: state.database.size_bytes,
         slicer=host.slicer,
         keep_previous=state.database.is_remote,
     )
@@ -354,4 +367,5 @@ def _build_requests(host: Host, life: Lifecycle, state: MemberState, wal: Member
         clock=reactor,
     )
     reads = ReadIndexQueue(reactor, timeout_s, ids.next, life, wal.writer.ownership)
-    return Requests(ids, timeout_s, waiting, proposals, proposer, reads, ApplyWait(applier), hub, leases, quota)
+    apply_wait = ApplyWait(applier, reactor, timeout_s)
+    return Requests(ids, timeout_s, waiting, proposals, proposer, reads, apply_wait, hub, leases, quota)

@@ -40,6 +40,7 @@ class Member:
         self.reactor = self.host.reactor
         self.metrics = self.host.metrics
         self.leader_changes = self.reactions.leader_changes
+        self.watchdog = self.raft_driver.watchdog
 
     # --- life cycle --------------------------------------------------------------------------------
 
@@ -80,7 +81,15 @@ class Member:
 
     @property
     def has_usable_leader(self) -> bool:
-        """Whether a leader is known, and this member can reach its WAL. Without the WAL it receives no changes."""
+        """Whether a leader is known, and this member keeps up with it, so that its watches miss no changes.
+
+        A leader that is stuck only remains the leader while no other member could serve its clients better.
+        """
+        return self.can_renew_leases and (self.is_leader or not self.watchdog.is_stuck)
+
+    @property
+    def can_renew_leases(self) -> bool:
+        """Whether a leader is known, and no other process may have taken over. A renewal needs nothing of the disk."""
         return self.leader != 0 and not self.wal.writer.unavailable
 
     @property

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Container
-from heapq import heappop, heappush
+from heapq import heapify, heappop, heappush
 from itertools import count
-from typing import Any, Final, Generic, Protocol, TypeVar
+from typing import Any, Final, Generic, NamedTuple, Protocol, TypeVar
 
 from twisted.internet.defer import Deferred
+from twisted.internet.interfaces import IReactorTime
 
+from twistedkv.errors import KVError, RequestTimeoutError
 from twistedkv.pb.rpc_pb2 import PutRequest
 from twistedkv.state.apply import Applier
 from twistedkv.state.operations import Transaction
@@ -52,6 +54,7 @@ class RequestWaiters:
 
     def __init__(self, timeout_s: float) -> None:
         self._timeout_s = timeout_s
+        self.size_bytes = 0  # of the entries of all waiters
         self._waiters: dict[int, tuple[Waiter[Any], float, bytes]] = {}  # with deadlines, which ascend, and entries
         self._decoded: dict[bytes, tuple[int, DecodedRequest]] = {}  # by the data of their log entries
 
@@ -72,16 +75,18 @@ class RequestWaiters:
         """Add a waiter, whose timeout starts at ``now_s``.
 
         Args:
-            data: of the log entry, if there is a ``decoded``.
+            data: of the log entry.
             decoded: the request in it, for :meth:`decoded`.
         """
         self._waiters[request_id] = (waiter, now_s + self._timeout_s, data)
+        self.size_bytes += len(data)
         if decoded is not None:
             self._decoded[data] = (request_id, decoded)
 
     def take(self, request_id: int) -> Any:
         """Remove and return the :class:`Waiter`; None if another member proposed the request, or it has timed out."""
         waiter, _, data = self._waiters.pop(request_id, _NOBODY)
+        self.size_bytes -= len(data)
         self._decoded.pop(data, None)
         return waiter
 
@@ -113,29 +118,51 @@ class RequestWaiters:
     def empty(self) -> list[Waiter[Any]]:
         """Remove and return all waiters."""
         waiters, self._waiters, self._decoded = self._waiters, {}, {}
+        self.size_bytes = 0
         return [waiter for waiter, *_ in waiters.values()]
+
+
+class _IndexWaiter(NamedTuple):
+    applied_index: int
+    number: int  # callbacks for the same index run in the order they were added
+    deadline_s: float
+    reached: Callable[[], None]
+    fail: Callable[[KVError], None]
 
 
 class ApplyWait:
     """Callbacks by the log index they wait for. Source: etcd ``pkg/wait/wait_time.go``."""
 
-    def __init__(self, applier: Applier) -> None:
+    def __init__(self, applier: Applier, clock: IReactorTime, timeout_s: float) -> None:
         self._applier = applier
-        self._heap: list[tuple[int, int, Callable[[], None]]] = []
-        self._numbers = count()  # callbacks for the same index run in the order they were added
+        self._clock = clock
+        self._timeout_s = timeout_s
+        self._heap: list[_IndexWaiter] = []
+        self._numbers = count()
 
     def __len__(self) -> int:
         return len(self._heap)
 
-    def when_applied(self, index: int, reached: Callable[[], None]) -> None:
-        """Call ``reached`` when the entry at ``index`` is applied; immediately if it already is."""
+    def when_applied(self, index: int, reached: Callable[[], None], fail: Callable[[KVError], None]) -> None:
+        """Call ``reached`` when the entry at ``index`` is applied, perhaps immediately, or ``fail`` after a timeout."""
         if index <= self._applier.applied_index:
             reached()
         else:
-            heappush(self._heap, (index, next(self._numbers), reached))
+            deadline_s = self._clock.seconds() + self._timeout_s
+            heappush(self._heap, _IndexWaiter(index, next(self._numbers), deadline_s, reached, fail))
 
     def applied(self, index: int) -> None:
         """Run and remove the callbacks for all indexes up to ``index``."""
         heap = self._heap
-        while heap and heap[0][0] <= index:
-            heappop(heap)[2]()
+        while heap and heap[0].applied_index <= index:
+            heappop(heap).reached()
+
+    def expire(self) -> None:
+        """Fail the waiters that have timed out. Otherwise they would pile up at a member that applies nothing."""
+        now_s = self._clock.seconds()
+        late = [waiter for waiter in self._heap if waiter.deadline_s <= now_s]
+        if late:
+            self._heap[:] = [waiter for waiter in self._heap if waiter.deadline_s > now_s]
+            heapify(self._heap)
+        for waiter in late:
+            waiter.fail(RequestTimeoutError())

@@ -49,14 +49,19 @@ class Member:
 
     def __init__(self) -> None:
         self.leader = 5
+        self.is_stuck = False
         self.is_plain_learner = False
         self.leader_changes: list[Callable[[], None]] = []
         self.applier = Applier(Store(KeyIndex(0)), Lessor(2), Alarms(), Membership())
 
     @property
+    def can_renew_leases(self) -> bool:
+        return self.leader != 0
+
+    @property
     def has_usable_leader(self) -> bool:
         """Its log is always available."""
-        return self.leader != 0
+        return self.leader != 0 and not self.is_stuck
 
     def lead_by(self, leader: int) -> None:
         """Change the leader; 0 means that there is none."""
@@ -88,7 +93,7 @@ class InterceptorCase(SynchronousTestCase):
         """An interceptor of the calls to these methods."""
         access = AccessControl(
             applier=self.member.applier,
-            when_applied=lambda index, reached: self.fail("nobody has a token"),
+            when_applied=lambda *_: self.fail("nobody has a token"),
             tokens=SimpleTokens(self.clock.seconds),
             by_certificate=False,
             call_later=self.clock.callLater,
@@ -184,6 +189,19 @@ class LeaderTests(InterceptorCase):
         self.interceptor.stop()
         self.interceptor.stop()  # a second time is no error
         self.assertEqual((self.clock.getDelayedCalls(), self.member.leader_changes), ([], []))
+
+    def test_a_follower_that_is_stuck(self) -> None:
+        """Its watches end, because they would miss changes. Keepalives go on until the leader is lost."""
+        watch, keepalive = (self.call(name, metadata=REQUIRE) for name in ("Watch", "LeaseKeepAlive"))
+        self.member.is_stuck = True
+        self.member.lead_by(5)
+        self.assertEqual(self.outcome("Watch", metadata=REQUIRE), NoLeaderError)
+        self.assertIsNone(self.outcome("LeaseKeepAlive", metadata=REQUIRE))
+        self.clock.advance(3 * ELECTION_S)
+        self.assertEqual((type(watch.error), keepalive.done), (NoLeaderError, False))
+        self.member.lead_by(0)
+        self.clock.advance(3 * ELECTION_S)
+        self.assertIsInstance(keepalive.error, NoLeaderError)
 
     def test_refused_without_a_leader(self) -> None:
         """All methods refuse these calls at once, but not calls without this header or with another value."""

@@ -184,6 +184,7 @@ class LeaseTests(SlicedCase):
         member.requests.apply_wait.when_applied(
             self.member.applier.applied_index + 1,
             lambda: copies.append(Deferred.fromCoroutine(LeaseKeys(member).copy(1))),
+            self.fail,
         )
         puts = [self.member.begin("Put", pb.PutRequest(key=key, lease=1), "root") for key in (b"x", b"y", b"z")]
         self.assertEqual(len({self.answer(each).header.revision for each in puts}), 3)

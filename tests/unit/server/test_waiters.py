@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from twistedkv.errors import StoppedError
+from twistedkv.errors import RequestTimeoutError, StoppedError
 from twistedkv.pb.rpc_pb2 import PutRequest
 from twistedkv.server.waiters import ApplyWait, DeferredWaiter, RequestWaiters
 
@@ -74,9 +75,9 @@ class ApplyWaitTests(SynchronousTestCase):
 
     def test_callbacks_run_in_order_of_index(self) -> None:
         """Callbacks run once, by index and then in the order in which they were added."""
-        wait, told = ApplyWait(_Unapplied()), list[str]()
+        wait, told = ApplyWait(_Unapplied(), Clock(), 7.0), list[str]()
         for index, name in ((5, "b"), (3, "a"), (5, "c"), (9, "d")):
-            wait.when_applied(index, lambda name=name: told.append(name))  # type: ignore[misc]
+            wait.when_applied(index, lambda name=name: told.append(name), self.fail)  # type: ignore[misc]
         wait.applied(2)
         self.assertEqual((told, len(wait)), ([], 4))
         wait.applied(7)
@@ -85,13 +86,27 @@ class ApplyWaitTests(SynchronousTestCase):
 
     def test_a_callback_may_wait_again(self) -> None:
         """A callback can wait for another index. If that is already reached, it runs immediately."""
-        wait, told = ApplyWait(_Unapplied()), list[int]()
+        wait, told = ApplyWait(_Unapplied(), Clock(), 7.0), list[int]()
 
         def reached() -> None:
             told.append(1)
             if len(told) < 3:
-                wait.when_applied(4 + len(told), reached)
+                wait.when_applied(4 + len(told), reached, self.fail)
 
-        wait.when_applied(4, reached)
+        wait.when_applied(4, reached, self.fail)
         wait.applied(5)
         self.assertEqual((len(told), len(wait)), (2, 1))
+
+    def test_a_waiter_times_out(self) -> None:
+        """A waiter whose index is not applied in time fails once, and later ones go on waiting."""
+        clock, told = Clock(), list[object]()
+        wait = ApplyWait(_Unapplied(), clock, 7.0)
+        wait.when_applied(5, lambda: told.append("first"), lambda error: told.append(type(error)))
+        clock.advance(6)
+        wait.when_applied(4, lambda: told.append("second"), self.fail)
+        wait.expire()
+        self.assertEqual(told, [])
+        clock.advance(1)
+        wait.expire()
+        wait.applied(5)
+        self.assertEqual((told, len(wait)), ([RequestTimeoutError, "second"], 0))

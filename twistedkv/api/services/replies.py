@@ -72,7 +72,7 @@ def reading(database: MemberDatabase, steps: Steps[T]) -> Steps[T]:
     """The steps of a client's read, with their queries answered by the database."""
 
     def ask(query: Query) -> Steps[Any]:
-        return (yield with_database(database, partial(database.ask, query)))
+        return (yield with_database(database, partial(database.ask_for_client, query)))
 
     return asking(steps, ask)
 

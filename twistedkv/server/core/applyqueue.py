@@ -1,14 +1,16 @@
 """Applies committed entries to the replicated state, in order, and answers the requests waiting for them.
 
 Most entries are small, need only data in memory, and are applied immediately. Later entries wait while a large one is
-prepared and answered in slices, while one reads from the database, and while the database is too far behind. A long
-queue is applied over several turns.
+prepared and answered in slices, while one reads from the database, and while the database or the truncation of the
+WAL is too far behind. A long queue is applied over several turns. Raft limits its size, because it takes no new entries
+while too many are not applied (:data:`twistedkv.raft.state.MAX_BACKLOG_BYTES`).
 """
 
 from __future__ import annotations
 
 from collections import defaultdict, deque
 from collections.abc import Callable, Sequence
+from contextlib import closing
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -30,6 +32,7 @@ from twistedkv.server.core.reactions import Reactions
 from twistedkv.server.metrics.metrics import Applied, Metrics
 from twistedkv.server.persistence.database import MemberDatabase
 from twistedkv.server.persistence.sweeper import Sweeper
+from twistedkv.server.persistence.walcompaction import WALCompactor
 from twistedkv.server.waiters import RequestWaiters
 from twistedkv.slices import Steps, asking
 from twistedkv.state.apply import Applier
@@ -51,6 +54,7 @@ _OPERATIONS: Final = {
     if field.message_type is not None and field.name != "header"
 }
 RETRY_S: Final = 1.0  # after the database was unavailable
+_TRUNCATION_CHECK_S: Final = 0.5
 _SLOW_APPLY_S: Final = 0.1  # etcd server/etcdserver/apply.go, warnApplyDuration; there per entry, here per batch
 _MERGED_SLICES: Final = 5
 _ENDED: Final = object()
@@ -80,11 +84,13 @@ class ApplyQueue:
     metrics: Metrics
     database: MemberDatabase
     sweeper: Sweeper
+    compactor: WALCompactor
     reactions: Reactions
     halt: Callable[[Failure], None]
 
     def __post_init__(self) -> None:
         self.last_batch_s = 0.0  # duration of the last batch
+        self.steps = 0  # grows with each batch, and with each slice or database read of an entry that has several
         self._applied: dict[Applied, int] = defaultdict(int)  # counts per kind, not in the metrics yet
         self._entries: deque[Entry] = deque()
         self._holds: list[tuple[Deferred[None], Deferred[None]]] = []  # the result of each hold(), and its argument
@@ -94,6 +100,11 @@ class ApplyQueue:
 
     def __len__(self) -> int:
         return len(self._entries)
+
+    @property
+    def is_paused(self) -> bool:
+        """Whether new entries have to wait: for the next slice, or for the database."""
+        return self._paused
 
     def stop(self) -> None:
         """Apply nothing more, not even the rest of an entry."""
@@ -114,6 +125,7 @@ class ApplyQueue:
     def hold(self, until: Deferred[None]) -> Deferred[None]:
         """Fires between two entries. No later entry is applied before ``until`` has fired."""
         held: Deferred[None] = Deferred()
+        self._holds = [(each, end) for each, end in self._holds if not each.called]  # without the cancelled ones
         self._holds.append((held, until))
         if not self._paused and not self._is_adding:  # a reply may lead here; add() then pauses
             self._pause(_next_slice())
@@ -138,15 +150,35 @@ class ApplyQueue:
 
     def _continue(self, pause: Steps[None] | None) -> Steps[None]:
         while pause is not None:
-            yield from pause
+            yield from self._counting(pause)
             for until in self._grant_holds():  # noqa: UP028 - a list cannot be sent the results
                 yield until
             if self.database.behind:
                 self._notify(complete=False)
                 yield self.database.flush()
+            while self.compactor.behind:
+                self._notify(complete=False)  # starts the truncation, or repeats one that has failed
+                if self.compactor.behind:
+                    yield deferLater(self.clock, _TRUNCATION_CHECK_S)
             with self.write_batch:
                 pause = self._apply_some()
         self._paused = False
+
+    def _counting(self, steps: Steps[None]) -> Steps[None]:
+        """Run ``steps``, and count them in :attr:`steps`."""
+        resume: Callable[[Any], Any] = steps.send
+        result: Any = None
+        with closing(steps):
+            while True:
+                self.steps += 1
+                try:
+                    awaited = resume(result)
+                except StopIteration:
+                    return
+                try:
+                    resume, result = steps.send, (yield awaited)
+                except Exception as error:
+                    resume, result = steps.throw, error
 
     def _failed(self, failure: Failure) -> None:
         if not failure.check(CancelledError):
@@ -156,6 +188,7 @@ class ApplyQueue:
         """Apply entries for one slice. Returns what has to be done before the next ones; None if all are applied."""
         applier, entries, reactions, timer = self.applier, self._entries, self.reactions, self.slicer.timer
         pause = None
+        self.steps += 1
         began_s = timer()
         until_s = began_s + self.slicer.budget_s
         while entries:
@@ -172,7 +205,9 @@ class ApplyQueue:
         if self.last_batch_s > _SLOW_APPLY_S:
             self.metrics.slow_applies += 1
         self._notify(complete=pause is None and not entries)
-        return _next_slice() if pause is None and (entries or self._holds or self.database.behind) else pause
+        if pause is None and (entries or self._holds or self.database.behind or self.compactor.behind):
+            return _next_slice()
+        return pause
 
     def _notify(self, complete: bool) -> None:
         if self._applied:
@@ -293,15 +328,19 @@ class ApplyQueue:
         return []
 
     def _ask(self, query: Query, is_needed: Callable[[], bool] = lambda: True) -> Steps[Any]:
-        """Read from the database, and wait while its server is down. An entry must not fail: other members apply it."""
+        """Read from the database. All attempts together are one step, because one that fails is no progress."""
+        yield
+        return (yield Deferred.fromCoroutine(self._ask_until_answered(query, is_needed)))
+
+    async def _ask_until_answered(self, query: Query, is_needed: Callable[[], bool]) -> Any:
+        """Wait while the database's server is down. An entry must not fail, because other members apply it."""
         while is_needed():
-            yield
             try:
-                answer = yield self.database.ask(query)
+                answer = await self.database.ask(query)
             except DatabaseUnavailableError as error:
                 if self._outage.is_new(error):
                     _log.error("cannot apply changes until the database is back: {error}", error=error)
-                yield deferLater(self.clock, RETRY_S)
+                await deferLater(self.clock, RETRY_S)
             else:
                 self._outage.clear()
                 return answer

@@ -2,6 +2,7 @@
 
 During an election or a leadership transfer, Raft would drop them, and their clients would get an error or wait for a
 timeout. So they are held until there is a leader again. etcd holds them during an election, but not during a transfer.
+They are also held while the leader is full, because too much of its log is not applied.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ from typing import Final, NamedTuple
 from twisted.internet.interfaces import IReactorTime
 
 from twistedkv.raft.log import payload_bytes
-from twistedkv.raft.messages import EntryType, Message
+from twistedkv.raft.messages import EntryType, Message, Role
 from twistedkv.raft.node import RaftNode
 from twistedkv.server.versions.v2guard import V2Guard
 
@@ -39,13 +40,13 @@ class ForwardedProposals:
 
     def __post_init__(self) -> None:
         self.held: deque[_Held] = deque()  # in the order of arrival
-        self._held_bytes = 0
+        self.held_bytes = 0
 
     def add(self, proposal: Message) -> None:
         """Take a message of the type ``PROPOSE``. It is dropped if more is held than a leader may have uncommitted."""
         if self.held:
             self.pass_on()  # first, so that it does not overtake them
-        if self._has_leader and not self._has_to_wait(proposal):
+        if self._can_pass_on and not self._has_to_wait(proposal):
             self._step(proposal)
         else:
             until_s = self.clock.seconds() + HOLD_TIMEOUTS * self.election_s
@@ -55,19 +56,22 @@ class ForwardedProposals:
         """Drop the proposals that are too old, and pass on those that can be taken now. Call it while any are held."""
         now_s = self.clock.seconds()
         while self.held and self.held[0].until_s < now_s:
-            self._held_bytes -= self.held.popleft().size_bytes
-        if not self._has_leader:
+            self.held_bytes -= self.held.popleft().size_bytes
+        if not self._can_pass_on:
             return
-        held, self.held, self._held_bytes = self.held, deque(), 0
+        held, self.held, self.held_bytes = self.held, deque(), 0
         for each in held:
-            if self._has_to_wait(each.proposal):
+            if not self._can_pass_on or self._has_to_wait(each.proposal):
                 self._hold(each)
             else:
                 self._step(each.proposal)
 
     @property
-    def _has_leader(self) -> bool:
-        return bool(self.node.leader) and not self.node.transferee
+    def _can_pass_on(self) -> bool:
+        node = self.node
+        if node.role is Role.LEADER:
+            return not node.transferee and not node.is_full
+        return bool(node.leader)
 
     def _has_to_wait(self, proposal: Message) -> bool:
         """Whether the proposal changes the members before the leader has applied all earlier terms, and would be lost.
@@ -79,9 +83,9 @@ class ForwardedProposals:
         return not has_begun and any(entry.type is not EntryType.NORMAL for entry in proposal.entries)
 
     def _hold(self, held: _Held) -> None:
-        if self._held_bytes + held.size_bytes <= self.node.config.max_uncommitted_bytes:
+        if self.held_bytes + held.size_bytes <= self.node.config.max_uncommitted_bytes:
             self.held.append(held)
-            self._held_bytes += held.size_bytes
+            self.held_bytes += held.size_bytes
 
     def _step(self, proposal: Message) -> None:
         # Not on arrival: a member that would crash on an entry may have joined since then, or have become the leader.

@@ -52,6 +52,8 @@ from twistedkv.state.operations import Transaction
 from twistedkv.state.v2.requests import ValueSet, encode_entry, is_v2_entry
 
 MAX_PENDING_BYTES: Final = 64 << 20  # of requests not proposed yet; above this, new ones are refused
+MAX_WAITING_BYTES: Final = 128 << 20  # the same for all requests without an answer, also those sent to the leader
+MAX_BATCH_BYTES: Final = 4 << 20  # of requests proposed at once; a batch can exceed Raft's limits by its own size
 V2_MAX_BYTES: Final = 12 << 20  # of a v2 request: Go accepts forms of 10 MiB, and etcd has no other limit
 
 _MAX_UNAPPLIED: Final = 5_000  # entries; etcd server/etcdserver/v3_server.go, maxGapBetweenApplyAndCommitIndex
@@ -85,7 +87,7 @@ class Proposals:
     def __post_init__(self) -> None:
         self._has_v2 = False  # _pending contains v2 requests
         self._pending: dict[int, bytes] = {}  # encoded requests that are not proposed yet, by ascending id
-        self._pending_bytes = 0  # their total size
+        self.pending_bytes = 0  # their total size
         self._leader_only: dict[int, int] = {}  # the ids that are only valid while this member leads, with the term
         self._last_proposed = 0  # the id of the last proposed request
         self._before_leader = (0, 0)  # the current leader's term, and the last request proposed before it
@@ -143,7 +145,7 @@ class Proposals:
         if leading and self.node.role is not Role.LEADER:
             waiter.fail(NotLeaderError())
             return 0
-        if self._pending_bytes > MAX_PENDING_BYTES:
+        if self.pending_bytes > MAX_PENDING_BYTES or self.waiting.size_bytes > MAX_WAITING_BYTES:
             waiter.fail(TooManyRequestsError())
             return 0
         return self.new_id()
@@ -161,7 +163,7 @@ class Proposals:
             waiter.fail(RequestTooLargeError())
             return
         self.waiting.add(request_id, waiter, self.clock.seconds(), data, decoded)
-        self._pending_bytes += len(data)
+        self.pending_bytes += len(data)
         self._pending[request_id] = data
         if leading:
             self._leader_only[request_id] = self.node.term
@@ -194,15 +196,13 @@ class Proposals:
             self._fail_leader_only()
         if self._has_v2 and self.node.leader and (refusal := self.v2_refusal()):
             self._refuse_v2(refusal)
-        if self._pending:
-            try:
-                self.node.propose(list(self._pending.values()))
-            except ProposalDropped:
-                return  # no leader, a leadership transfer, or too many uncommitted entries: try again later
-            self._last_proposed = next(reversed(self._pending))
-            self._pending, self._pending_bytes = {}, 0
-            self._leader_only.clear()
-            self._has_v2 = False
+        try:
+            while self.pending_bytes > MAX_BATCH_BYTES:
+                self._propose_oldest()
+            if self._pending:
+                self._propose_all()
+        except ProposalDropped:
+            return  # no leader, a leadership transfer, or too many entries that are not applied: try again later
         if self._changes and not self._change_proposed and not self.node.change_is_pending:
             # While another change is pending, the leader would ignore this one, and its client would time out.
             try:
@@ -211,6 +211,29 @@ class Proposals:
                 return
             self._change_proposed = True
             self._last_proposed = max(self._last_proposed, self._changes[0].id)
+
+    def _propose_all(self) -> None:
+        self.node.propose(list(self._pending.values()))
+        self._last_proposed = next(reversed(self._pending))
+        self._pending, self.pending_bytes = {}, 0
+        self._leader_only.clear()
+        self._has_v2 = False
+
+    def _propose_oldest(self) -> None:
+        """Propose as many requests as fit into ``MAX_BATCH_BYTES``; at least one."""
+        batch: dict[int, bytes] = {}
+        size_bytes = 0
+        for request_id, data in self._pending.items():
+            if batch and size_bytes + len(data) > MAX_BATCH_BYTES:
+                break
+            batch[request_id] = data
+            size_bytes += len(data)
+        self.node.propose(list(batch.values()))
+        self._last_proposed = next(reversed(batch))
+        self.pending_bytes -= size_bytes
+        for request_id in batch:
+            del self._pending[request_id]
+            self._leader_only.pop(request_id, None)
 
     def _fail_leader_only(self) -> None:
         """Fail the leader-only requests of terms in which this member no longer leads."""
@@ -227,7 +250,7 @@ class Proposals:
 
     def _drop(self, request_id: int, error: KVError) -> None:
         """Fail a request that is not proposed yet. Does nothing if it has expired."""
-        self._pending_bytes -= len(self._pending.pop(request_id, b""))
+        self.pending_bytes -= len(self._pending.pop(request_id, b""))
         self._leader_only.pop(request_id, None)
         waiter = self.waiting.take(request_id)
         if waiter is not None:
@@ -284,7 +307,7 @@ class Proposals:
         if not expired:
             return
         for request_id, _ in expired:
-            self._pending_bytes -= len(self._pending.pop(request_id, b""))  # if it was not proposed yet
+            self.pending_bytes -= len(self._pending.pop(request_id, b""))  # if it was not proposed yet
         for _, waiter in expired:
             self.metrics.proposals_failed += 1
             waiter.fail(self._timeout_error(now_s))

@@ -29,6 +29,7 @@ from twistedkv.server.core.proposals import Proposals
 from twistedkv.server.core.reactions import Reactions
 from twistedkv.server.core.reads import ReadIndexQueue
 from twistedkv.server.core.replication import Replication
+from twistedkv.server.core.watchdog import Watchdog
 from twistedkv.server.persistence.walwriter import WALWriter
 from twistedkv.storage.backend import BackendError
 
@@ -47,6 +48,7 @@ class RaftDriver:
     apply_queue: ApplyQueue
     installer: SnapshotInstaller
     reactions: Reactions
+    watchdog: Watchdog
     write_batch: WriteBatch
     clock: IReactorTime
     life: Lifecycle
@@ -72,14 +74,17 @@ class RaftDriver:
         """Stop the Raft clock. The loop itself ends because of :attr:`Lifecycle.stopped`."""
         if self._ticker.running:
             self._ticker.stop()
+        self.watchdog.stop()
 
     def tick(self) -> None:
         """Advance the Raft clock by one tick."""
+        self.watchdog.tick()
         self.reactions.tick()
         if self._ownership is not None and not self._ownership.is_certain:
             self._ownership.confirm()
             return
         self.node.tick()
+        self.watchdog.log_transfer()
         has_requests = self.reads.waiting or self.proposals.has_pending or self._forwarded.held
         if has_requests or self.node.has_ready() or self._busy:
             self.life.wake()
@@ -158,6 +163,9 @@ class RaftDriver:
             self._run()
 
     def _send_unsynced(self) -> None:
+        soft_state = self.node.take_soft_state()
+        if soft_state is not None:
+            self._on_soft_state(soft_state)  # or a leader that was replaced would go on renewing leases
         if self.reads.waiting:
             self._continue_reads()
         if self._forwarded.held:

@@ -7,7 +7,6 @@ from dataclasses import dataclass
 from typing import Final
 
 from twisted.internet.interfaces import IReactorTime
-from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from twistedkv.config.options import Config
@@ -17,6 +16,7 @@ from twistedkv.protocols.peer.interfaces import Transport
 from twistedkv.protocols.sockets.writebatch import WriteBatch
 from twistedkv.raft.messages import Role, SoftState
 from twistedkv.raft.node import RaftNode
+from twistedkv.raft.state import Stuck
 from twistedkv.server.core.leaseclock import LeaseClock
 from twistedkv.server.core.lifecycle import Lifecycle
 from twistedkv.server.core.proposals import Proposals
@@ -34,8 +34,6 @@ from twistedkv.turns import Slicer
 _REMOVED_DELAY_S: Final = 1.0  # time to send the removal to the others; etcd server.go, stopWithDelay
 _PEERS_WAIT_S: Final = 5.0  # for peers to connect after the start; etcd rafthttp/peer.go, ConnReadTimeout
 _PEERS_CHECK_S: Final = 0.05  # interval of the check for them; etcd server.go, adjustTicks
-
-_log = Logger()
 
 
 @dataclass(kw_only=True, eq=False)
@@ -61,11 +59,12 @@ class Reactions:
     life: Lifecycle
 
     def __post_init__(self) -> None:
-        # Called after each change of leader, role or members, and when the WAL becomes unavailable or available again.
+        # Called after each change of leader, role or members, and when this member or its WAL stops or resumes work.
         self.leader_changes: list[Callable[[], None]] = []
         # Called after each applied batch, while its entries are still in the log.
         self.batch_observers: list[Callable[[], None]] = []
         self._was_unavailable = False
+        self._was_stuck = Stuck.NO
         self._is_emptying = False
         self._ticked_s = self.clock.seconds()
 
@@ -102,7 +101,7 @@ class Reactions:
     # --- time passes ---------------------------------------------------------------------------------
 
     def tick(self) -> None:
-        """Expire old requests, and transfer leadership if the WAL cannot be written."""
+        """Expire old requests, and report if this member or its WAL has stopped or resumed work."""
         now_s = self.clock.seconds()
         if self._is_leader and now_s - self._ticked_s > 2 * self.config.heartbeat_interval_ms / 1000:
             self.metrics.heartbeat_failures += len(self.node.progress) - 1  # etcd raft.go, isHeartbeatMsg
@@ -113,9 +112,9 @@ class Reactions:
         with self.write_batch:
             self.proposals.expire()
             self.reads.expire()
-        if self.wal_writer.failure:
-            self._transfer_leadership()
-        if self.wal_writer.unavailable is not self._was_unavailable:
+            self.apply_wait.expire()
+        if self.wal_writer.unavailable is not self._was_unavailable or self.node.stuck is not self._was_stuck:
+            self._was_stuck = self.node.stuck
             self._was_unavailable = self.wal_writer.unavailable
             self._notify_of_change()
 
@@ -145,18 +144,6 @@ class Reactions:
         if self.node.role is Role.FOLLOWER and not self.node.leader and self._is_sole_voter:
             self.node.campaign()
 
-    def _transfer_leadership(self) -> None:
-        """Transfer leadership to the most up-to-date voter, because this leader cannot write its WAL."""
-        if not self._is_leader or self.node.transferee:
-            return
-        voters = [voter.id for voter in self.applier.membership.voters() if voter.id != self.node.config.id]
-        reachable = [voter for voter in voters if self.peers.active_since(voter) is not None]
-        if reachable:
-            progress = self.node.progress
-            target = max(reachable, key=lambda each: progress[each].match if each in progress else 0)
-            _log.warn("the leader cannot write its log; transferring leadership to {target:x}", target=target)
-            self.node.transfer_leader(target)
-
     # --- Raft has decided ----------------------------------------------------------------------------
 
     def members_committed(self) -> None:
@@ -178,6 +165,7 @@ class Reactions:
             self.other_versions.restored()
             self.hub.restored()
             self.wal_compactor.restored()
+            self.node.report_applied(self.applier.applied_index)
             self._notify_of_change()
         for steps in (self.applier.v2.hub.deliver_postponed(), loaded.v2.discard(self.slicer.size)):
             self.slicer.run(steps).addErrback(lambda failure: failure.trap(StoppedError)).addErrback(self.life.halt)
@@ -224,6 +212,7 @@ class Reactions:
             if not reads.is_alone and self._is_leader and self._is_sole_voter and applier.applied_term == node.term:
                 reads.set_alone(True, self._is_current if node.configuration.learners else None)
         applied = applier.applied_index
+        node.report_applied(applied)
         if self.apply_wait:
             self.apply_wait.applied(applied)
         if reads.waiting:

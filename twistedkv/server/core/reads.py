@@ -17,11 +17,12 @@ from typing import NamedTuple
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
 
-from twistedkv.errors import KVError, RequestTimeoutError, StoppedError
+from twistedkv.errors import KVError, RequestTimeoutError, StoppedError, TooManyRequestsError
 from twistedkv.server.core.lifecycle import Lifecycle
 from twistedkv.server.persistence.walownership import WALOwnership
 
 RETRY_S = 0.5  # after this time the request is sent again; etcd readIndexRetryTime
+MAX_READERS = 100_000  # waiting reads; above this, new ones are refused
 
 
 class Reader(NamedTuple):
@@ -54,6 +55,7 @@ class ReadIndexQueue:
 
     def __post_init__(self) -> None:
         self.is_alone = self.at_once = False
+        self.count = 0  # of waiting reads
         self._is_current: Callable[[], bool] | None = None
         self._next_round: list[Reader] = []  # wait for the next round
         self._round: list[Reader] = []  # wait for the current round
@@ -89,16 +91,22 @@ class ReadIndexQueue:
         elif self.life.stopped:
             fail(StoppedError())
         else:
-            self._next_round.append(Reader(self.clock.seconds() + self.timeout_s, ready, fail))
-            self.life.wake()
+            self._add(Reader(self.clock.seconds() + self.timeout_s, ready, fail))
 
     def when_confirmed(self, ready: Callable[[], None], fail: Callable[[KVError], None]) -> None:
         """Like :meth:`when_readable`, but without waiting until the entries that are committed now are applied."""
         if self.life.stopped or (self.is_alone and self._is_current is None):
             self.when_readable(ready, fail)
         else:
-            self._next_round.append(Reader(self.clock.seconds() + self.timeout_s, ready, fail, needs_state=False))
-            self.life.wake()
+            self._add(Reader(self.clock.seconds() + self.timeout_s, ready, fail, needs_state=False))
+
+    def _add(self, reader: Reader) -> None:
+        if reader.needs_state and self.count >= MAX_READERS:  # the others are the member's own, for its leases
+            reader.fail(TooManyRequestsError())
+            return
+        self.count += 1
+        self._next_round.append(reader)
+        self.life.wake()
 
     def until_readable(self) -> Deferred[None]:
         """Like :meth:`when_readable`, but returns a Deferred, which may be cancelled."""
@@ -133,13 +141,16 @@ class ReadIndexQueue:
             self._confirmed.append((index, [reader for reader in readers if reader.needs_state]))
             for reader in readers:
                 if not reader.needs_state:
+                    self.count -= 1
                     reader.ready()
 
     def applied(self, index: int) -> None:
         """The state has applied the log up to ``index``."""
         confirmed = self._confirmed
         while confirmed and confirmed[0][0] <= index:
-            for reader in confirmed.popleft()[1]:
+            _, readers = confirmed.popleft()
+            self.count -= len(readers)
+            for reader in readers:
                 reader.ready()
 
     def serve_all(self) -> None:
@@ -162,8 +173,11 @@ class ReadIndexQueue:
         for readers in (*(waiting for _, waiting in self._confirmed), self._round, self._next_round):
             expired = list(takewhile(lambda reader: reader.deadline_s <= now_s, readers))
             del readers[: len(expired)]
+            self.count -= len(expired)
             for reader in expired:
                 reader.fail(RequestTimeoutError())
+        if self._confirmed:  # a member that applies nothing would keep one empty list for each round
+            self._confirmed = deque((index, readers) for index, readers in self._confirmed if readers)
 
     def fail_all(self, error: KVError) -> None:
         """Fail all reads."""
@@ -174,5 +188,6 @@ class ReadIndexQueue:
         taken = [reader for _, readers in self._confirmed for reader in readers]
         taken += self._round + self._next_round
         self._confirmed.clear()
+        self.count = 0
         self._round, self._next_round = [], []
         return taken

@@ -14,6 +14,7 @@ from __future__ import annotations
 
 from functools import partial
 
+from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
 from twistedkv.errors import KVError, LeaderChangedError
@@ -103,10 +104,14 @@ class PrimaryLessor:
                 raise NotPrimaryError
             change = self._waiting.add()  # also fires when this member stops leading
             if self._leases.is_certain:
-                self._apply_wait.when_applied(index, partial(self._waiting.fire_one, change, None))
+                reached = partial(self._waiting.fire_one, change, None)
+                self._apply_wait.when_applied(index, reached, partial(self._fail, change))
             else:
                 self._ask_quorum()
             await change
+
+    def _fail(self, change: Deferred[None], error: KVError) -> None:
+        self._waiting.fire_one(change, Failure(error))
 
     def _has_applied(self, index: int) -> bool:
         """Whether this member is sure that it leads, and has applied the entry with this index."""

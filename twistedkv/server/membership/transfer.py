@@ -12,7 +12,7 @@ from twisted.internet.task import deferLater
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from twistedkv.errors import KVError, LeaderTransferTimeoutError, NotLeaderError
+from twistedkv.errors import BadLeaderTransfereeError, KVError, LeaderTransferTimeoutError, NotLeaderError
 from twistedkv.raft.messages import ProposalDropped
 from twistedkv.server.member import Member
 
@@ -22,10 +22,12 @@ _log = Logger()
 def transfer(member: Member, target: int, limit_s: float) -> Deferred[int]:
     """Transfer leadership to ``target``. The Deferred fires when this member knows that ``target`` is the leader.
 
-    It fails with NotLeaderError if there is no leader, and with LeaderTransferTimeoutError after ``limit_s``.
-    Cancelling it does not cancel the transfer.
+    It fails with NotLeaderError if there is no leader, with BadLeaderTransfereeError if ``target`` is stuck, and with
+    LeaderTransferTimeoutError after ``limit_s``. Cancelling it does not cancel the transfer.
     """
     node = member.wal.node
+    if _is_stuck(member, target):
+        return fail(BadLeaderTransfereeError())
     try:
         node.transfer_leader(target)
         member.life.wake()
@@ -49,11 +51,15 @@ async def hand_over(member: Member, limit_s: float, linger_s: float = 0.0) -> No
     others = [each.id for each in cluster.membership.voters() if each.id != cluster.member_id]
     if not member.is_leader or not others:
         return
-    since = [(since_s, each) for each in others if (since_s := cluster.peers.active_since(each)) is not None]
-    if not since:
-        _log.warn("cannot transfer leadership: no other voter is connected")
+    connected_s: dict[int, float] = {}
+    for each in others:
+        since_s = cluster.peers.active_since(each)
+        if since_s is not None and not _is_stuck(member, each):
+            connected_s[each] = since_s
+    if not connected_s:
+        _log.warn("cannot transfer leadership: no other voter is connected and working")
         return
-    target = min(since)[1]  # the one with the oldest unbroken connection
+    target = min(sorted(connected_s), key=connected_s.__getitem__)  # the one with the oldest unbroken connection
     _log.info("transferring leadership to {target:x}", target=target)
     try:
         await transfer(member, target, limit_s)
@@ -63,3 +69,9 @@ async def hand_over(member: Member, limit_s: float, linger_s: float = 0.0) -> No
         _log.warn("the leadership transfer to {target:x} failed: {error}", target=target, error=error)
     except Exception:  # must not keep the member from stopping
         _log.failure("the leadership transfer to {target:x} failed", target=target)
+
+
+def _is_stuck(member: Member, other: int) -> bool:
+    """Whether another member has told this leader that it is stuck."""
+    progress = member.wal.node.progress.get(other)
+    return member.is_leader and progress is not None and progress.is_stuck

@@ -12,12 +12,12 @@ from functools import partial
 from time import perf_counter
 from typing import Any
 
-from twisted.internet.defer import Deferred, TimeoutError
-from twisted.internet.interfaces import IReactorTime
+from twisted.internet.defer import Deferred, TimeoutError, fail
+from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from twistedkv.errors import MustStopError
+from twistedkv.errors import MustStopError, NoDatabaseError
 from twistedkv.server.metrics.metrics import Metrics
 from twistedkv.server.persistence.sweeper import Sweeper
 from twistedkv.server.persistence.timerecorder import TimeRecorder
@@ -34,7 +34,9 @@ from twistedkv.storage.mvcc.store import META_LIVE
 BACKLOG_ROWS = 50_000  # if more rows than this wait to be written, applying pauses
 BACKLOG_BYTES = 64 << 20
 STALLED_S = 60.0  # a database that accepts no changes for longer makes the member not ready
+SILENT_S = 5.0  # clients stop waiting for a database that has answered no call for this long
 STOP_FLUSH_S = 10.0  # limit in case the database accepts no writes; the WAL has all changes, too
+_MARGIN_S = 0.01  # so that a timer does not fire a rounding error too early
 
 _log = Logger()
 
@@ -66,6 +68,9 @@ class MemberDatabase:
         self._before_write = self._after_write = self._store.revision  # in the database, around the last write
         self._stopped = False
         self.open_reads = 0  # database reads that are queued or running
+        self.size_bytes = 0  # at the last measurement
+        self._is_measuring = False
+        self._heard_s = self.clock.seconds()  # when the last call succeeded, or the current measurement began
         self._write_behind = WriteBehind(
             self.backend, self.worker, self._take_batch, self.clock, self.halt, self.metrics.backend_commit.observe
         )
@@ -83,6 +88,21 @@ class MemberDatabase:
         """For how long the database has accepted no changes, if that is unusually long; otherwise 0."""
         waiting_s = self._write_behind.waiting_s
         return waiting_s if waiting_s >= STALLED_S else 0.0
+
+    @property
+    def silent_s(self) -> float:
+        """For how long the database has answered no call; 0 during a large write that is on time.
+
+        This relies on :meth:`measure`, which is called once a second, and waits behind whatever hangs.
+        """
+        if not self._is_measuring or self.is_write_on_time:
+            return 0.0
+        return self.clock.seconds() - self._heard_s
+
+    @property
+    def is_write_on_time(self) -> bool:
+        """Whether a write is in progress, and has not taken longer than its size explains."""
+        return self._write_behind.is_on_time
 
     @property
     def backlog_bytes(self) -> int:
@@ -121,6 +141,30 @@ class MemberDatabase:
         self.open_reads += 1
         return self.run(query.run).addBoth(self._ended)
 
+    def ask_for_client(self, query: Query) -> Deferred[Any]:
+        """Like :meth:`ask`, but fails with NoDatabaseError if the database hangs, so that the client can move on."""
+        if self.silent_s >= SILENT_S:
+            return fail(NoDatabaseError())  # also keeps queries from piling up behind the call that hangs
+        asking = self.ask(query)
+        has_given_up = False
+        timer: IDelayedCall
+
+        def check() -> None:
+            nonlocal timer, has_given_up
+            if self.silent_s >= SILENT_S:
+                has_given_up = True
+                asking.cancel()
+            else:
+                timer = self.clock.callLater(SILENT_S - self.silent_s + _MARGIN_S, check)
+
+        def ended(result: Any) -> Any:
+            if timer.active():
+                timer.cancel()
+            return Failure(NoDatabaseError()) if has_given_up else result
+
+        timer = self.clock.callLater(SILENT_S - self.silent_s + _MARGIN_S, check)
+        return asking.addBoth(ended)
+
     def fetch(self, revisions: Collection[int]) -> Deferred[dict[int, bytes]]:
         """Read encoded pairs by their packed revisions. Those that are compacted are left out."""
         return self.ask(Query(partial(read_unless_compacted, dict.fromkeys(revisions)), main_of(max(revisions))))
@@ -129,18 +173,29 @@ class MemberDatabase:
         """Run ``function(backend, *arguments)`` on the storage thread, after everything applied so far was written."""
         self.open_reads += 1
         running = self._write_behind.run_after_flush(function, self.backend, *arguments)
-        return running.addBoth(self._ended).addErrback(self._failed)
+        return running.addBoth(self._ended).addCallbacks(self._answered, self._failed)
 
     def run(self, function: Callable[..., Any], *arguments: Any) -> Deferred[Any]:
         """Run ``function(backend, *arguments)`` on the storage thread, without waiting for pending writes."""
-        return self.worker.run(function, self.backend, *arguments).addErrback(self._failed)
+        return self.worker.run(function, self.backend, *arguments).addCallbacks(self._answered, self._failed)
 
     def measure(self) -> Deferred[Size]:
         """Fires with the size of the database.
 
         This is called once a second, so it is usually the first to detect that another program changed the database.
         """
-        return self.worker.run(self.backend.size).addErrback(self._failed)
+
+        def ended(result: Size | Failure) -> Size | Failure:
+            self._is_measuring = False
+            if isinstance(result, Failure):
+                return self._failed(result)
+            self.size_bytes = result.total
+            return result
+
+        if not self._is_measuring:
+            self._is_measuring = True
+            self._heard_s = self.clock.seconds()
+        return self.worker.run(self.backend.size).addBoth(ended)
 
     def make_durable(self) -> Deferred[None]:
         """Fires when everything applied so far is written to the database and synced."""
@@ -195,6 +250,10 @@ class MemberDatabase:
 
     def _ended(self, result: Any) -> Any:
         self.open_reads -= 1
+        return result
+
+    def _answered(self, result: Any) -> Any:
+        self._heard_s = self.clock.seconds()
         return result
 
     def _failed(self, failure: Failure) -> Failure:

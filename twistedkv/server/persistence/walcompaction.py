@@ -23,10 +23,17 @@ from twistedkv.server.persistence.walwriter import WALWriter
 from twistedkv.slices import Steps
 from twistedkv.storage.wal.base import DurableWAL
 from twistedkv.turns import Slicer
+from twistedkv.waiting.repeatederror import RepeatedError
 
 CATCH_UP_BYTES = 16 << 20
 WAL_BYTES = 256 << 20  # the WAL is truncated after this size even if it has few entries
 REMOTE_WAL_BYTES = 16 << 20  # the limit for a WAL on a server, which a standby must read before it can take over
+# Applying pauses if the WAL has grown by this much and cannot be truncated. Entries that change little do not fill the
+# backlog of the database, so without this limit they could fill the disk while the database is down.
+MAX_WAL_BYTES = 512 << 20
+# During a hold(), the log in memory may grow to this size, or to that of the database. Beyond that, the snapshot's
+# receiver is stuck, or a newer snapshot would be smaller than the entries.
+HELD_BYTES = 256 << 20
 
 _log = Logger()
 
@@ -39,6 +46,7 @@ class WALCompactor:
         snapshot_count: number of entries after which the WAL is truncated.
         catch_up_entries: number of entries kept in memory for followers that are behind.
         make_durable: fires when everything applied before the call is written to the database and synced.
+        database_bytes: returns the size of the database.
         keep_previous: delete only what the snapshot before the last one replaces from the WAL.
     """
 
@@ -47,6 +55,7 @@ class WALCompactor:
     snapshot_count: int
     catch_up_entries: int
     make_durable: Callable[[], Deferred[None]]
+    database_bytes: Callable[[], int]
     slicer: Slicer
     keep_previous: bool = False
 
@@ -57,7 +66,9 @@ class WALCompactor:
         self._previous = self._find_previous(entries)  # the WAL still has what this snapshot replaces
         self._snapshot_index = self.raft_log.compacted  # the WAL starts after it
         self._snapshot_bytes = -payload_bytes(entries)  # WALWriter.bytes_written at the last snapshot
+        self._truncated_bytes = self._snapshot_bytes  # the same, at the last snapshot that has succeeded
         self._snapshotting = False
+        self._failure = RepeatedError()
         self._applied_bytes = 0  # of entries since the log in memory was trimmed
         self._dropping = False
         self._drop_up_to = 0  # index
@@ -66,8 +77,22 @@ class WALCompactor:
     def _wal_bytes(self) -> int:
         return REMOTE_WAL_BYTES if self.writer.wal.is_remote else WAL_BYTES
 
+    @property
+    def untruncated_bytes(self) -> int:
+        """How much was written to the WAL since the state that has last replaced a part of it."""
+        return self.writer.bytes_written - self._truncated_bytes
+
+    @property
+    def behind(self) -> bool:
+        """Whether the WAL is so long that applying must pause until :meth:`check` has truncated it."""
+        return self.untruncated_bytes > MAX_WAL_BYTES
+
+    @property
+    def _is_held(self) -> bool:
+        return self._holders > 0 and self.raft_log.size_bytes <= max(HELD_BYTES, self.database_bytes())
+
     def hold(self) -> None:
-        """Keep all entries in memory until :meth:`release_hold` was called as often as this method.
+        """Keep the entries in memory, up to ``HELD_BYTES``, until :meth:`release_hold` was called as often as this.
 
         Used while a snapshot is sent to a follower, because it needs the entries after it. Source: etcd ``server.go``,
         triggerSnapshot.
@@ -82,7 +107,7 @@ class WALCompactor:
         """The log, in memory and on disk, was replaced by a snapshot from the leader and now starts after it."""
         self._previous = None
         self._snapshot_index = self.raft_log.compacted
-        self._snapshot_bytes = self.writer.bytes_written
+        self._snapshot_bytes = self._truncated_bytes = self.writer.bytes_written
         self._applied_bytes = 0
 
     def applied(self, size_bytes: int) -> None:
@@ -91,13 +116,16 @@ class WALCompactor:
 
     def check(self, applied: int, describe: Callable[[], SnapshotMeta]) -> None:
         """Truncate the log if it is too long. Called after each applied batch."""
-        if not (self._holders or self._dropping) and (
-            self._applied_bytes > CATCH_UP_BYTES or applied - self.raft_log.compacted > 2 * self.catch_up_entries
-        ):
+        has_many = applied - self.raft_log.compacted > 2 * self.catch_up_entries
+        if (has_many or self._applied_bytes > CATCH_UP_BYTES) and not self._dropping and not self._is_held:
             self.trim(applied)
-        if not self._snapshotting and (
+        if self._snapshotting:
+            return
+        written_bytes = self.writer.bytes_written
+        if (
             applied - self._snapshot_index >= self.snapshot_count
-            or self.writer.bytes_written - self._snapshot_bytes > self._wal_bytes
+            or written_bytes - self._snapshot_bytes > self._wal_bytes
+            or written_bytes - self._truncated_bytes > MAX_WAL_BYTES
         ):
             Deferred.fromCoroutine(self._release(describe(), self.keep_previous))
 
@@ -125,7 +153,7 @@ class WALCompactor:
             self.slicer.run(self._drop()).addErrback(lambda failure: failure.trap(StoppedError))
 
     def _drop(self) -> Steps[None]:
-        """Free entries in slices, because gigabytes of them may have piled up during a :meth:`hold`."""
+        """Free entries in slices, because very many of them may have piled up during a :meth:`hold`."""
         raft_log, size = self.raft_log, self.slicer.size
         while raft_log.compacted < self._drop_up_to:
             first = raft_log.compacted + 1
@@ -149,7 +177,7 @@ class WALCompactor:
 
     async def _release(self, meta: SnapshotMeta, keep_previous: bool) -> None:
         self._snapshotting = True
-        self._snapshot_bytes = self.writer.bytes_written
+        written_bytes = self._snapshot_bytes = self.writer.bytes_written
 
         def release(wal: DurableWAL, meta: SnapshotMeta) -> None:
             wal.save_snapshot(meta)
@@ -165,10 +193,13 @@ class WALCompactor:
                 # Its members only matter if the database is empty, and then this WAL cannot be used.
                 await self.writer.run(partial(release, meta=replaced._replace(conf_state=meta.conf_state)))
                 _log.info("truncated the log up to index {index}", index=replaced.index)
+            self._truncated_bytes = max(self._truncated_bytes, written_bytes)
+            self._failure.clear()
         except MustStopError:
             pass  # the member has stopped, and has logged the reason
         except Exception as error:  # of the database or the disk; retried after another snapshot_count entries
-            _log.error("cannot truncate the log, will retry later: {error}", error=error)
+            if self._failure.is_new(error):
+                _log.error("cannot truncate the log, will retry later: {error}", error=error)
         finally:
             self._snapshot_index = max(meta.index, self._snapshot_index)
             self._snapshotting = False

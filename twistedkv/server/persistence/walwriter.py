@@ -60,6 +60,8 @@ class WALWriter:
         self.failure: WALUnavailableError | None = None  # why nothing can be written at the moment
         self._reasons: set[str] = set()  # those that were logged since the last write
         self.average_sync_s = 0.0
+        self.operations = 0  # appends and jobs that have succeeded
+        self.writing_bytes = 0  # of the batch that the WAL's thread is writing
         self._jobs: deque[tuple[Callable[[DurableWAL], None], Deferred[None]]] = deque()
         self._retry: IDelayedCall | None = None
         self._stopped = False
@@ -94,6 +96,11 @@ class WALWriter:
         """Whether the WAL is on a server that does not answer. Another process may have taken it over meanwhile."""
         return self.failure is not None and not self.full
 
+    @property
+    def is_waiting(self) -> bool:
+        """Whether the member waits for the WAL: for an operation, or for the confirmation that it still owns it."""
+        return self.busy or (self.ownership is not None and not self.ownership.is_certain)
+
     def until_owned(self) -> Deferred[None]:
         """Fires as soon as it is certain that this process owns the WAL; never if the member stops first."""
         return succeed(None) if self.ownership is None else self.ownership.until_certain()
@@ -105,6 +112,7 @@ class WALWriter:
             True if they are durable now. Otherwise the WAL is busy until they are; then ``durable(ready)`` is called.
         """
         size = APPEND.size + ENTRY.size * len(ready.entries) + payload_bytes(ready.entries)
+        self.writing_bytes = size
         is_quick = self.average_sync_s < INLINE_SYNC_S and size <= INLINE_BYTES and size <= self.wal.room_bytes
         if is_quick and not self.wal.is_remote:
             try:
@@ -128,6 +136,15 @@ class WALWriter:
         if not self.busy:
             self._next_job()
         return done
+
+    def probe(self) -> Deferred[None]:
+        """Write an empty record on the WAL's thread, to see whether the disk answers. Fires when it has."""
+
+        def failed(failure: Failure) -> None:
+            if not failure.check(WALUnavailableError):  # a full disk has answered; the next batch will report it
+                self.halt(failure)
+
+        return self.run(lambda wal: wal.append(None, ())).addErrback(failed)
 
     async def stop(self) -> None:
         """Wait for the current operation and close the WAL."""
@@ -205,6 +222,8 @@ class WALWriter:
 
         def ended(result: Any) -> Any:
             self.busy = False
+            if not isinstance(result, Failure):
+                self.operations += 1
             if not self._stopped:
                 self._next_job()
                 self.idle()
@@ -213,7 +232,9 @@ class WALWriter:
         self.worker.run(job, self.wal).addBoth(ended).chainDeferred(done)
 
     def _measured(self) -> None:
-        """Update the average and the metrics after an append."""
+        """Update the counters, the average and the metrics after an append."""
+        self.operations += 1
+        self.writing_bytes = 0
         sync_s = self.wal.sync_s
         self.metrics.wal_write.observe(self.wal.write_s)
         self.metrics.wal_fsync.observe(sync_s)

@@ -30,6 +30,9 @@ DELAY_S = 1.0  # maximum time that a change stays in the buffer
 FULL_ROWS = 10_000  # a buffer with this many rows is written without delay
 FIRST_RETRY_S = 0.1
 MAX_RETRY_S = 5.0
+# A write that is slower than these rates is overdue. A healthy database is about ten times as fast.
+SLOWEST_ROWS_PER_S = 10_000
+SLOWEST_BYTES_PER_S = 8 << 20
 STOPPED = "the storage is stopped"
 
 _log = Logger()
@@ -77,6 +80,13 @@ class WriteBehind:
     def waiting_s(self) -> float:
         """For how long the database has not accepted the oldest change that is due; 0 if there is none."""
         return 0.0 if self._taken is None else self.clock.seconds() - self._taken_s
+
+    @property
+    def is_on_time(self) -> bool:
+        """Whether a batch is being written, has not failed, and has not taken longer than its size explains."""
+        if self._taken is None or self.failure.text is not None:
+            return False
+        return self.waiting_s < self._taken_rows / SLOWEST_ROWS_PER_S + self._taken_bytes / SLOWEST_BYTES_PER_S
 
     def dirty(self, rows: int, size_bytes: int) -> None:
         """Report new rows in the store's buffer; 0 rows if only records changed. Call it once per reactor iteration."""

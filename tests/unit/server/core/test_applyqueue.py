@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
 from typing import Any
 
 from twisted.internet.task import Clock
@@ -129,6 +130,7 @@ class ApplyingTests(SynchronousTestCase):
             metrics=self.metrics,
             database=self.database,
             sweeper=self.sweeper,
+            compactor=SimpleNamespace(behind=False),  # type: ignore[arg-type]
             reactions=self.listener,
             halt=self.failures.append,
         )

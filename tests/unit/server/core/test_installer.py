@@ -352,7 +352,7 @@ class SnapshotInstallerTests(SynchronousTestCase):
         self.member.cluster.replication.received(answer)
         waits: list[int] = []
         self.member.requests.apply_wait.when_applied(
-            self.copy.meta.index, lambda: waits.append(self.member.state.applier.store.revision)
+            self.copy.meta.index, lambda: waits.append(self.member.state.applier.store.revision), self.fail
         )
         self.clock.advance(0)
         self.assertFalse(read.done or waits)

@@ -40,7 +40,10 @@ class WALCompactorTests(SynchronousTestCase):
         self.slicer = Slicer(self.clock, timer=self.clock.seconds)
         self.syncs: list[Deferred[None]] = []
         self.waits = False  # for whoever syncs the database
-        self.compactor = WALCompactor(self.log, self.writer, COUNT, CATCH_UP, self.make_durable, self.slicer)
+        self.database_bytes = 0
+        self.compactor = WALCompactor(
+            self.log, self.writer, COUNT, CATCH_UP, self.make_durable, lambda: self.database_bytes, self.slicer
+        )
 
     def new_writer(self) -> WALWriter:
         return WALWriter(
@@ -88,7 +91,14 @@ class WALCompactorTests(SynchronousTestCase):
         self.log.applied_to(self.log.last_index)
         self.writer = self.new_writer()
         self.compactor = WALCompactor(
-            self.log, self.writer, COUNT, CATCH_UP, self.make_durable, self.slicer, keep_previous=keep_previous
+            self.log,
+            self.writer,
+            COUNT,
+            CATCH_UP,
+            self.make_durable,
+            lambda: 0,
+            self.slicer,
+            keep_previous=keep_previous,
         )
 
     def begins(self) -> int:
@@ -122,6 +132,16 @@ class WALCompactorTests(SynchronousTestCase):
         self.compactor.release_hold()
         self.apply(1)
         self.assertEqual(self.log.last_index - self.log.compacted, CATCH_UP)
+
+    def test_a_hold_is_limited(self) -> None:
+        """A snapshot whose delivery hangs keeps no more entries than the limit, or than the database has bytes."""
+        self.patch(logcompaction, "HELD_BYTES", 10_000)
+        self.compactor.hold()
+        self.apply(100, 1000)
+        self.assertLessEqual(self.log.size_bytes, 12_000)
+        self.database_bytes = 200_000
+        self.apply(100, 1000)
+        self.assertGreater(self.log.size_bytes, 100_000)
 
     def test_entries_are_freed_in_slices(self) -> None:
         """Each turn frees a limited number of entries and bytes of what has piled up."""
@@ -171,7 +191,7 @@ class WALCompactorTests(SynchronousTestCase):
     def test_previous_part_on_disk(self) -> None:
         """With a database server, the log keeps the entries before the last snapshot until there is another one."""
         self.compactor = WALCompactor(
-            self.log, self.writer, COUNT, CATCH_UP, self.make_durable, self.slicer, keep_previous=True
+            self.log, self.writer, COUNT, CATCH_UP, self.make_durable, lambda: 0, self.slicer, keep_previous=True
         )
         self.apply(COUNT + 5)
         self.assertEqual(self.begins(), 0)
@@ -179,7 +199,7 @@ class WALCompactorTests(SynchronousTestCase):
     def test_previous_part_is_deleted_later(self) -> None:
         """After three snapshots, the log starts after the second one."""
         self.compactor = WALCompactor(
-            self.log, self.writer, COUNT, CATCH_UP, self.make_durable, self.slicer, keep_previous=True
+            self.log, self.writer, COUNT, CATCH_UP, self.make_durable, lambda: 0, self.slicer, keep_previous=True
         )
         self.apply(3 * COUNT + 5)
         self.assertEqual(self.begins(), 2 * COUNT)
