@@ -245,6 +245,21 @@ groups:
             PostgreSQL, check that the server runs, is the primary, and accepts the member's role. Do not restart the
             member before that, because it could not start. It continues by itself.
 
+      - alert: KVMemberStuck
+        # A member that installs a large snapshot applies nothing either. KVMemberBehind fires if that does not end.
+        expr: >-
+          twistedkv_stuck_seconds > 0
+          unless on (job, instance) etcd_server_snapshot_apply_in_progress_total == 1
+        for: 30s
+        labels:
+          severity: critical
+        annotations:
+          summary: '{{ $labels.instance }} of {{ $labels.job }} runs, but cannot write its log or apply changes.'
+          description: >-
+            Its clients get timeouts, and the cluster cannot count on it. If it was the leader, another member has taken
+            over if one could. `tkv doctor` and the member's log say what it waits for: usually a disk that is full or
+            does not answer, or its database server. Repair that; the member then catches up by itself.
+
       - alert: KVBackupTooOld
         expr: >-
           time() - max by (job) (twistedkv_backup_last_success_timestamp_seconds)

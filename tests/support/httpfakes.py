@@ -115,9 +115,15 @@ class View:
         self.has_leader = True
         self.is_learner = False
         self.database_stalled_s = 0.0
+        self.obstacle = ""
+        self.is_disk_full = False
+        self.lacks_commits = False
         self.raised: list[str] = []
         self.linearizable: Exception | Deferred[None] | None = None
         self.serializable: Exception | None = None
+
+    def probe(self) -> Deferred[None]:
+        return succeed(None)
 
     def alarms(self) -> list[str]:
         return self.raised

@@ -8,9 +8,10 @@ from typing import Final
 
 from twistedkv.admin.facts import ClusterFacts, Finding, Level, MemberFacts, count_votes
 from twistedkv.admin.probe import STANDBY_WAITS
+from twistedkv.admin.stuck import check_stuck
 from twistedkv.client.transport.endpoints import LOOPBACK_HOSTS
 from twistedkv.config.joining import REPLICA_SUFFIX
-from twistedkv.errors import DATABASE_FAILS, LOG_FAILS, MEMBER_WAITS
+from twistedkv.errors import MEMBER_WAITS
 from twistedkv.gocompat.sizes import size_text
 from twistedkv.pb import rpc_pb2 as pb
 
@@ -28,9 +29,6 @@ _MIN_LEADER_CHANGES: Final = 3
 _HOUR_S: Final = 3600.0
 _MAX_BACKUP_INTERVALS: Final = 2
 _MAX_CHANGES_WAIT_S: Final = 60
-# What a member of twistedkv applies without its database. Source: server/persistence/database.py
-MAX_WAITING_ROWS: Final = 50_000
-MAX_WAITING_BYTES: Final = 64 << 20
 
 
 def examine(facts: ClusterFacts) -> list[Finding]:
@@ -141,7 +139,9 @@ def _failure_count(count: int) -> str:
 
 
 def _check_leader(facts: ClusterFacts) -> Iterator[Finding]:
-    leaders = {status.leader for each, status in _with_status(facts) if not each.is_replica}
+    views = [(each, status.leader) for each, status in _with_status(facts) if not each.is_replica]
+    # A member that is stuck may not have heard of its successor.
+    leaders = {leader for each, leader in views if not each.is_stuck} or {leader for _, leader in views}
     names = {each.member_id: each.name for each in facts.members}
     _, up, quorum = count_votes(facts.members)
     if up < quorum:
@@ -153,7 +153,13 @@ def _check_leader(facts: ClusterFacts) -> Iterator[Finding]:
         text = f"the members disagree about the leader: {', '.join(names.get(each, 'none') for each in leaders)}"
         yield Finding(Level.WARNING, text, "Run this again. If the warning remains, check the network between them")
     else:
-        yield Finding(Level.OK, f"{names.get(leaders.pop(), 'an unknown member')} is the leader")
+        leader = leaders.pop()
+        is_stuck = any(each.member_id == leader and each.is_stuck for each in facts.members)
+        if not is_stuck:
+            yield Finding(Level.OK, f"{names.get(leader, 'an unknown member')} is the leader")
+        elif quorum > 1:
+            advice = "It hands over by itself as soon as another member can take over"
+            yield Finding(Level.WARNING, f"{names[leader]} is the leader, although it is stuck", advice)
     for each, _ in _with_status(facts):
         changes = each.metrics.get("etcd_server_leader_changes_seen_total", 0)
         started_s = each.metrics.get("process_start_time_seconds", 0)
@@ -220,33 +226,6 @@ def _check_alarms(facts: ClusterFacts) -> Iterator[Finding]:
 def _revision(facts: ClusterFacts) -> int:
     """The newest revision, for ``compaction``."""
     return max((status.header.revision for _, status in _with_status(facts)), default=0)
-
-
-def _check_databases(facts: ClusterFacts) -> Iterator[Finding]:
-    """A member whose log fails as well gets one finding, because both are usually on the same disk or server."""
-    for each, status in _with_status(facts):
-        database, log = (_reason(status, text) for text in (DATABASE_FAILS, LOG_FAILS))
-        if database:
-            meanwhile = (
-                "accepts no writes"
-                if log
-                else f"keeps up to {MAX_WAITING_ROWS:,} changes or {size_text(MAX_WAITING_BYTES)} in memory and in its "
-                "log, and cannot read old revisions"
-            )
-            advice = (
-                f"Repair the database before you restart {each.name}, which cannot start without it. Until then, the "
-                f"member {meanwhile}"
-            )
-            yield Finding(Level.PROBLEM, f"the database of {each.name} rejects writes: {database}", advice)
-        elif log:
-            advice = "Make room on the disk, or start the log's database and its standby. The member then continues"
-            yield Finding(Level.PROBLEM, f"{each.name} cannot write its write-ahead log: {log}", advice)
-
-
-def _reason(status: pb.StatusResponse, failure: str) -> str:
-    """The reason that the member gives for a failure; empty if it does not report that."""
-    found = next((error for error in status.errors if error.startswith(failure)), None)
-    return "" if found is None else found.removeprefix(failure).removeprefix(": ") or "see its log"
 
 
 def _check_space(facts: ClusterFacts) -> Iterator[Finding]:
@@ -383,7 +362,7 @@ _CHECKS: Final[tuple[Callable[[ClusterFacts], Iterator[Finding]], ...]] = (
     _check_versions,
     _check_v2,
     _check_alarms,
-    _check_databases,
+    check_stuck,
     _check_space,
     _check_clocks,
     _check_certificates,

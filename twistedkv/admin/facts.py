@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from enum import Enum
@@ -18,11 +17,14 @@ from twistedkv.client import methods
 from twistedkv.client.transport.channel import SERVER_FAILED, Channel
 from twistedkv.client.transport.endpoints import Endpoint
 from twistedkv.config.joining import is_replica
-from twistedkv.errors import KVError
+from twistedkv.errors import APPLY_WAITS, LOG_FAILS, Code, KVError
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.protocols.tls.contexts import TLSConfig
 
 CERTIFICATE_ENDS: Final = "twistedkv_certificate_expiration_timestamp_seconds"
+
+# How a member fails a write that it cannot commit or apply. Other errors concern the user or the request.
+_WRITE_FAILED: Final = (Code.DEADLINE_EXCEEDED, Code.UNAVAILABLE, Code.RESOURCE_EXHAUSTED)
 
 
 class Level(Enum):
@@ -59,6 +61,7 @@ class MemberFacts:
         refuses: the error is the member's own response.
         probe_error: why there are no metrics.
         has_started: false if it has been added, but never started.
+        write_error: why a request through the log has failed at this member; empty if none has.
     """
 
     name: str
@@ -72,6 +75,7 @@ class MemberFacts:
     probe: Probe | None = None
     probe_error: str = ""
     has_started: bool = True
+    write_error: str = ""
 
     @property
     def is_replica(self) -> bool:
@@ -87,6 +91,19 @@ class MemberFacts:
     def is_up(self) -> bool:
         """Whether it responds at all."""
         return self.status is not None or self.refuses
+
+    @property
+    def is_stuck(self) -> bool:
+        """Whether it reports that it cannot write its log or cannot apply changes."""
+        return bool(self.reason_for(LOG_FAILS) or self.reason_for(APPLY_WAITS))
+
+    def reason_for(self, failure: str) -> str:
+        """The reason that its status gives for the error that begins with ``failure``; empty if it has none."""
+        errors = self.status.errors if self.status is not None else ()
+        for error in errors:
+            if error.startswith(failure):
+                return error.removeprefix(failure).removeprefix(": ") or "see its log"
+        return ""
 
     @property
     def metrics(self) -> Metrics:
@@ -150,12 +167,11 @@ async def collect_facts(channel: Channel, timeout_s: float | None = None) -> Clu
     """
     cluster = await get_cluster_status(channel, timeout_s)
     members = await _probe_members(channel, cluster)
-    alarms: Sequence[pb.AlarmMember] | None = None
-    _, up, quorum = count_votes(members)
-    has_leader = any(each.status is not None and each.status.leader for each in members)
-    if has_leader and up >= quorum:  # otherwise the request would time out
-        with suppress(KVError):
-            alarms = (await channel.unary(methods.ALARM, pb.AlarmRequest(action=pb.AlarmRequest.GET))).alarms
+    writes = await _try_writes(channel, members, timeout_s)
+    if writes.errors:  # a member that was idle has only now found out that it is stuck, and why
+        cluster = await get_cluster_status(channel, timeout_s)
+        members = await _probe_members(channel, cluster)
+        members = [replace(each, write_error=writes.errors.get(each.member_id, "")) for each in members]
     errors = cluster.errors
     states, _ = await ask_all(channel, errors, lambda server: standby_state(server, errors[server.endpoints[0]]))
     standbys = {endpoint: state for endpoint, state in states if state}
@@ -166,7 +182,35 @@ async def collect_facts(channel: Channel, timeout_s: float | None = None) -> Clu
         if endpoint in channel.endpoints and endpoint not in standbys and error.code in SERVER_FAILED
     }
     certificates = _expiry_times(members, channel.http_context.config)
-    return ClusterFacts(datetime.now(UTC), members, alarms, certificates, standbys=standbys, unreachable=unreachable)
+    return ClusterFacts(
+        datetime.now(UTC), members, writes.alarms, certificates, standbys=standbys, unreachable=unreachable
+    )
+
+
+@dataclass(frozen=True, slots=True)
+class _Writes:
+    """The results of one request through the log at each member."""
+
+    alarms: Sequence[pb.AlarmMember] | None  # None if no member has listed them
+    errors: Mapping[int, str]  # by member ID
+
+
+async def _try_writes(channel: Channel, members: Sequence[MemberFacts], timeout_s: float | None) -> _Writes:
+    """List the alarms at each member. That changes nothing, but must be written, committed and applied like a put."""
+    _, up, quorum = count_votes(members)
+    if up < quorum:
+        return _Writes(None, {})  # the requests would time out
+    ids = {
+        each.endpoints[0]: each.member_id
+        for each in members
+        if each.status is not None and each.status.leader and not each.is_plain_learner and not each.is_stuck
+    }
+    request = pb.AlarmRequest(action=pb.AlarmRequest.GET)
+    answers, errors = await ask_all(
+        channel, ids, lambda server: server.unary(methods.ALARM, request), timeout_s=timeout_s
+    )
+    alarms = next((answer.alarms for _, answer in answers), None)
+    return _Writes(alarms, {ids[endpoint]: error.text for endpoint, error in errors if error.code in _WRITE_FAILED})
 
 
 def _member_facts(

@@ -64,10 +64,10 @@ async def compare_data(channel: Channel, members: Sequence[MemberFacts]) -> list
 
 
 def _has_hash(member: MemberFacts) -> bool:
-    """Plain learners compute no hashes, and a member whose database fails would not answer until it is repaired."""
+    """Plain learners compute no hashes, and a member that is stuck or has no database may not answer in time."""
     if member.status is None or member.is_plain_learner:
         return False
-    return not any(error.startswith(DATABASE_FAILS) for error in member.status.errors)
+    return not (member.is_stuck or member.write_error or member.reason_for(DATABASE_FAILS))
 
 
 async def _ask_round(channel: Channel, members: Sequence[MemberFacts], is_first: bool) -> HashRound:

@@ -32,7 +32,9 @@ def refused_methods(error: KVError | None = None) -> MethodTable:
         call.fail(error or NotServingError())
 
     declared = [each for each in vars(methods).values() if isinstance(each, Method)]
-    return MethodTable([*(ServerMethod(each, refuse) for each in declared), *health_methods(serving=False)])
+    return MethodTable(
+        [*(ServerMethod(each, refuse) for each in declared), *health_methods(is_serving=lambda: False, changes=[])]
+    )
 
 
 class StandbyEndpoints:

@@ -34,6 +34,9 @@ def health_of(members: Sequence[MemberFacts]) -> Health:
         details = f"{leader.name} leads" if leader else "the leader does not respond to this console"
     if down := ", ".join(sorted(each.name for each in members if not each.is_up)):
         return Health("degraded", f"No response from {down}; {responding}, {details}.")
+    stuck = ", ".join(sorted(each.name for each in members if each.is_stuck))
+    if stuck:
+        return Health("degraded", f"{stuck} cannot write or apply changes; {responding}, {details}.")
     return Health("healthy", f"The cluster works: {responding}, {details}{', no alarms' if leaders else ''}.")
 
 

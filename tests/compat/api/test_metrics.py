@@ -25,10 +25,14 @@ NOT_IN_3_5 = {  # of a member alone: since which release of etcd
 OWN = {  # without TLS and peers
     "twistedkv_auto_compaction_retention",
     "twistedkv_build_info",
+    "twistedkv_database_backlog_bytes",
+    "twistedkv_raft_backlog_bytes",
+    "twistedkv_raft_log_bytes",
     "twistedkv_reactor_longest_turn_cpu_seconds",
     "twistedkv_reactor_slow_turns_total",
     "twistedkv_reactor_turn_duration_seconds",
     "twistedkv_storage_accepts_changes",
+    "twistedkv_stuck_seconds",
 }
 NOT_OURS = {  # beginning of the names: why we do not have them
     "go_": "we are not written in Go",

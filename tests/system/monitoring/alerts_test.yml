@@ -275,6 +275,18 @@ tests:
         eval_time: 5m
         exp_samples: [{labels: '{alertname="KVStorageFails",job="kv",instance="a"}', value: 1}]
 
+  - name: One member is stuck, and another one installs a snapshot
+    interval: 1m
+    input_series:
+      - {series: 'twistedkv_stuck_seconds{job="kv",instance="a"}', values: 0+60x3}
+      - {series: 'twistedkv_stuck_seconds{job="kv",instance="b"}', values: 0+60x3}
+      - {series: 'twistedkv_stuck_seconds{job="kv",instance="c"}', values: 0+0x3}
+      - {series: 'etcd_server_snapshot_apply_in_progress_total{job="kv",instance="b"}', values: 1+0x3}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 3m
+        exp_samples: [{labels: '{alertname="KVMemberStuck",job="kv",instance="a"}', value: 1}]
+
   - name: Hourly backups, of which the last ones were written by two members in turn, and then by none
     interval: 1m
     input_series:

@@ -9,11 +9,12 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.facts import member, probe_of
-from twistedkv.admin.checks import MAX_WAITING_BYTES, MAX_WAITING_ROWS, Level, examine
+from twistedkv.admin.checks import Level, examine
 from twistedkv.admin.facts import ClusterFacts, MemberFacts
 from twistedkv.admin.probe import STANDBY_WAITS, Metrics, Probe, skew_s
+from twistedkv.admin.stuck import MAX_WAITING_BYTES, MAX_WAITING_ROWS
 from twistedkv.client.transport.endpoints import Endpoint
-from twistedkv.errors import DATABASE_FAILS, LOG_FAILS, MEMBER_WAITS
+from twistedkv.errors import APPLY_WAITS, DATABASE_FAILS, INSTALLS_SNAPSHOT, LOG_FAILS, MEMBER_WAITS
 from twistedkv.pb.rpc_pb2 import CORRUPT, NOSPACE, AlarmMember, DowngradeInfo, ResponseHeader
 from twistedkv.server.persistence.database import BACKLOG_BYTES, BACKLOG_ROWS
 
@@ -137,10 +138,30 @@ class CheckTests(SynchronousTestCase):
 
     def test_write_ahead_log(self) -> None:
         """A member that cannot write its log is named, with the reason."""
-        text = self.found_one(
+        leader, text = self.found(
             member(1, errors=[f"{LOG_FAILS}: /kv/wal: No space left on device"]), member(2), member(3)
         )
+        self.assertRegex(leader, "^warning: m1 is the leader")
         self.assertEqual(text, "problem: m1 cannot write its write-ahead log: /kv/wal: No space left on device")
+
+    def test_stuck_members(self) -> None:
+        """A member that cannot apply is a problem, and two of three cost the quorum. A snapshot is only a warning."""
+        stuck = [member(number, errors=[f"{APPLY_WAITS}: it waits"]) for number in (2, 3)]
+        self.assertRegex(self.found_one(member(1), member(2), stuck[1]), "^problem: m3 .*: it waits")
+        *_, quorum = self.found(replace(member(1), write_error="timed out"), *stuck)
+        self.assertRegex(quorum, "^problem: 1 of 3")
+        installing = member(3, errors=[f"{APPLY_WAITS}: {INSTALLS_SNAPSHOT}"])
+        self.assertRegex(self.found_one(member(1), member(2), installing), "^warning: m3 ")
+
+    def test_a_stuck_member_may_not_know_the_new_leader(self) -> None:
+        """That is no sign of a problem with the network."""
+        former = member(3, leader=3, errors=[f"{LOG_FAILS}: no answer"])
+        self.assertRegex(self.found_one(member(1), member(2), former), "^problem: m3 ")
+
+    def test_a_write_that_fails(self) -> None:
+        """A member of etcd does not say that it is stuck, but a request shows it."""
+        failing = replace(member(3), write_error="timed out")
+        self.assertRegex(self.found_one(member(1), member(2), failing), "^problem: m3 .*: timed out")
 
     def test_database_with_the_log(self) -> None:
         """If the database has the log, its failure is reported once, and no writes are promised meanwhile."""

@@ -1,6 +1,7 @@
 """The plain endpoints of the client port: health, version and metrics.
 
-Their responses are the same as those of etcd 3.7.4, except that ``/version`` also has the version of twistedkv.
+Their responses are the same as those of etcd 3.7.4, except that ``/version`` also has the version of twistedkv, and
+that a member that cannot write or apply is neither healthy nor ready. It is alive, because a restart would not help.
 
 Source: etcd 3.7 ``server/etcdserver/api/etcdhttp/{health,metrics,version}.go``.
 """
@@ -98,8 +99,10 @@ class Endpoints:
                 return await self._health(query) if method == "GET" else NO_METHOD_HERE
         kind, _, name = path.removeprefix("/").partition("/")
         checks = self._checks.get(kind)
-        if kind == "readyz" and checks is not None and self._member.database_stalled_s:
-            checks = {**checks, "database": self._check_database}  # not in etcd, so only listed if it fails
+        if kind == "readyz" and checks is not None:
+            if not name:
+                await self._member.probe()
+            checks = {**checks, **self._failing_checks()}
         if checks is None or (name and name not in checks) or path.endswith("/"):
             return PAGE_NOT_FOUND
         if method != "GET":
@@ -107,6 +110,15 @@ class Endpoints:
         excluded = query.get("exclude", ())
         chosen = [name] if name else [each for each in checks if each not in excluded]
         return await self._run(kind, {each: checks[each] for each in chosen}, query)
+
+    def _failing_checks(self) -> Checks:
+        """The checks of ``/readyz`` that etcd does not have. They are only listed while they fail."""
+        checks: dict[str, Callable[[], Awaitable[None]]] = {}
+        if self._member.database_stalled_s:
+            checks["database"] = self._check_database
+        if self._member.obstacle:
+            checks["progress"] = self._check_progress
+        return checks
 
     async def _health(self, query: Query) -> Answer:
         reason = await self._find_problem(query)
@@ -122,12 +134,27 @@ class Endpoints:
             if alarm not in excluded:
                 return f"ALARM {alarm}" if alarm in ("NOSPACE", "CORRUPT") else "ALARM UNKNOWN"
         local = query.get("serializable", ("",))[0] == "true"
-        if not local and not self._member.has_leader:
-            return "RAFT NO LEADER"
+        obstacle = "" if local else await self._find_obstacle()
+        if obstacle:
+            return obstacle
         try:
             await (self._member.serializable_check() if local else self._member.linearizable_check())
         except Exception as error:
             return f"RANGE ERROR:{_reason(error)}"
+        return ""
+
+    async def _find_obstacle(self) -> str:
+        """Why a write would fail; empty if no reason is known."""
+        member = self._member
+        if not member.has_leader:
+            return "RAFT NO LEADER"
+        await member.probe()
+        if member.is_disk_full:
+            return ""  # that counts as the alarm NOSPACE, which the caller has excluded
+        if member.obstacle:
+            return f"STUCK:{member.obstacle}"
+        if member.lacks_commits:
+            return "NO COMMITS:too few members can store changes; tkv doctor names them"
         return ""
 
     async def _run(self, kind: str, checks: Checks, query: Query) -> Answer:
@@ -153,8 +180,13 @@ class Endpoints:
             raise _CheckFailed("alarm activated: CORRUPT")
 
     async def _check_database(self) -> None:
-        if stalled_s := self._member.database_stalled_s:  # public, so without the database's name and error
+        stalled_s = self._member.database_stalled_s
+        if stalled_s:  # public, so without the database's name and error
             raise _CheckFailed(f"the database has accepted no changes for {stalled_s:.0f} s; the member's log says why")
+
+    async def _check_progress(self) -> None:
+        if self._member.obstacle:
+            raise _CheckFailed(self._member.obstacle)
 
     async def _check_voter(self) -> None:
         if self._member.is_learner:

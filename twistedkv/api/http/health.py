@@ -12,6 +12,7 @@ from twistedkv.server.member import Member
 from twistedkv.slices import at_once
 
 _ANY_KEY = RangeRequest(key=b"\0", range_end=b"\0", count_only=True)
+_LOG_UNAVAILABLE = "the log's database is unavailable; the member's log says why"
 
 
 class MemberHealth:
@@ -24,6 +25,7 @@ class MemberHealth:
         self._reads = member.requests.reads
         self._release = member.cluster.release
         self._wal_writer = member.wal.writer
+        self._watchdog = member.watchdog
 
     @property
     def server_version(self) -> str:
@@ -50,6 +52,28 @@ class MemberHealth:
         """For how long the database has accepted no changes; 0 if it is less than a minute."""
         return self._database.stalled_s
 
+    @property
+    def obstacle(self) -> str:
+        """What this member cannot do because it is stuck, or empty. Anyone may ask, so it names no file or server."""
+        if self._wal_writer.unavailable:
+            return _LOG_UNAVAILABLE
+        watchdog = self._watchdog
+        return f"the member {watchdog.stuck.value}; tkv doctor says why" if watchdog.is_stuck else ""
+
+    @property
+    def is_disk_full(self) -> bool:
+        """Whether the WAL's disk is full."""
+        return self._wal_writer.full
+
+    @property
+    def lacks_commits(self) -> bool:
+        """Whether writes have long waited for a quorum, although there is a leader."""
+        return self._watchdog.lacks_commits
+
+    def probe(self) -> Deferred[None]:
+        """Fires when :attr:`obstacle` is up to date. If the disk hangs, that takes a few election timeouts."""
+        return self._watchdog.probe()
+
     def alarms(self) -> Iterable[str]:
         """The names of the alarms raised by any member. A full disk counts as one, because it also stops writes."""
         full = [AlarmType.Name(NOSPACE)] if self._wal_writer.full else []
@@ -58,7 +82,9 @@ class MemberHealth:
     def linearizable_check(self) -> Deferred[None]:
         """Fires after a successful linearizable read, or fails with the reason. Takes at most the request timeout."""
         if self._wal_writer.unavailable:
-            return fail(RPCError(Code.UNAVAILABLE, "the log's database is unavailable; the member's log says why"))
+            return fail(RPCError(Code.UNAVAILABLE, _LOG_UNAVAILABLE))
+        if self._watchdog.is_stuck and not self._reads.is_alone and not self._wal_writer.full:
+            return fail(RPCError(Code.UNAVAILABLE, self.obstacle))  # the read would only time out
         return self._reads.until_readable().addCallback(lambda _: self._read())
 
     def serializable_check(self) -> Deferred[None]:

@@ -128,7 +128,7 @@ def all_methods(
         *history.methods(),
         *authors.methods(),
         *certificates,
-        *health_methods(),
+        *health_methods(is_serving=lambda: not member.watchdog.is_stuck, changes=member.leader_changes),
     ]
     reflection = ReflectionService(method.path.split("/")[1] for method in methods)
     return MethodTable([*methods, *reflection.methods()])
@@ -153,4 +153,5 @@ def _maintenance(member: Member, headers: ResponseHeaders) -> MaintenanceService
         sweeper=state.sweeper,
         transfer=lambda target: transfer(member, target, requests.timeout_s),
         wal_writer=member.wal.writer,
+        watchdog=member.watchdog,
     )

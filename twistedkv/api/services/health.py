@@ -1,12 +1,13 @@
 """The gRPC health service, for load balancers and probes.
 
-As in etcd 3.5, the only known service name is the empty one, and the status of a member is always SERVING, even without
-a leader or with alarms. Use ``/readyz`` to detect those.
+As in etcd 3.5, the only known service name is the empty one, and a member is SERVING even without a leader or with
+alarms. Use ``/readyz`` to detect those. Unlike in etcd, a member that cannot write or apply is NOT_SERVING.
 Sources: grpc/grpc ``doc/health-checking.md``; etcd ``server/etcdserver/api/v3rpc/grpc.go``, Server.
 """
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Final
 
 from twistedkv.errors import Code, RPCError
@@ -21,29 +22,44 @@ _WATCH: Final = Method(
     f"{_SERVICE}/Watch", HealthCheckRequest, HealthCheckResponse, access=OPEN, kind=Kind.SERVER_STREAM
 )
 
-_SERVICE_UNKNOWN = HealthCheckResponse(status=HealthCheckResponse.SERVICE_UNKNOWN).SerializeToString()
+_SERVING: Final = HealthCheckResponse(status=HealthCheckResponse.SERVING)
+_NOT_SERVING: Final = HealthCheckResponse(status=HealthCheckResponse.NOT_SERVING)
+_SERVICE_UNKNOWN: Final = HealthCheckResponse(status=HealthCheckResponse.SERVICE_UNKNOWN)
 
 
-def health_methods(*, serving: bool = True) -> list[ServerMethod]:
+def health_methods(*, is_serving: Callable[[], bool], changes: list[Callable[[], None]]) -> list[ServerMethod]:
     """The methods of the service, for the method table.
 
     Args:
-        serving: the status, which never changes.
+        changes: the functions that are called when the result of ``is_serving`` may have changed.
     """
-    status = HealthCheckResponse(status=HealthCheckResponse.SERVING if serving else HealthCheckResponse.NOT_SERVING)
-    one, every = status.SerializeToString(), HealthListResponse(statuses={"": status}).SerializeToString()
+
+    def status() -> HealthCheckResponse:
+        return _SERVING if is_serving() else _NOT_SERVING
 
     def check(call: Call) -> None:
         if HealthCheckRequest.FromString(call.message).service:
             raise RPCError(Code.NOT_FOUND, "unknown service")
-        call.reply(one)
+        call.reply(status().SerializeToString())
+
+    def list_all(call: Call) -> None:
+        call.reply(HealthListResponse(statuses={"": status()}).SerializeToString())
 
     def watch(call: Call) -> None:
-        """Send the status once."""
-        call.send(_SERVICE_UNKNOWN if HealthCheckRequest.FromString(call.message).service else one)
+        """Send the status now, and whenever it changes."""
+        if HealthCheckRequest.FromString(call.message).service:
+            call.send(_SERVICE_UNKNOWN.SerializeToString())
+            return
+        sent: HealthCheckResponse | None = None
 
-    return [
-        ServerMethod(_CHECK, check),
-        ServerMethod(_LIST, lambda call: call.reply(every)),
-        ServerMethod(_WATCH, watch),
-    ]
+        def send_if_changed() -> None:
+            nonlocal sent
+            if status() is not sent and not call.done:
+                sent = status()
+                call.send(sent.SerializeToString())
+
+        changes.append(send_if_changed)
+        call.on_cancel = lambda: changes.remove(send_if_changed)
+        send_if_changed()
+
+    return [ServerMethod(_CHECK, check), ServerMethod(_LIST, list_all), ServerMethod(_WATCH, watch)]

@@ -16,6 +16,7 @@ from twisted.internet.interfaces import IReactorTime
 
 from twistedkv.api.services.replies import ResponseHeaders, answer_when, replying, with_database
 from twistedkv.errors import (
+    APPLY_WAITS,
     DATABASE_FAILS,
     LOG_FAILS,
     BadLeaderTransfereeError,
@@ -31,8 +32,10 @@ from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.protocols.rpc import Call, ServerMethod
 from twistedkv.raft.messages import Role
 from twistedkv.raft.node import RaftNode
+from twistedkv.raft.state import Stuck
 from twistedkv.server.core.proposals import Proposer
 from twistedkv.server.core.reads import ReadIndexQueue
+from twistedkv.server.core.watchdog import Watchdog
 from twistedkv.server.etcdfiles.writer import sorted_keys
 from twistedkv.server.metrics.metrics import Metrics
 from twistedkv.server.persistence.database import MemberDatabase
@@ -79,6 +82,7 @@ class MaintenanceService:
     sweeper: Sweeper
     transfer: Callable[[int], Deferred[int]]  # makes another member the leader
     wal_writer: WALWriter
+    watchdog: Watchdog
 
     def methods(self) -> list[ServerMethod]:
         """The methods of this service, for the method table."""
@@ -128,7 +132,10 @@ class MaintenanceService:
         if waiting := self.guard.waiting_text():
             response.errors.append(waiting)
         may_know = self.applier.auth.is_admin(call.caller)  # the reasons may name the database server
-        for text, reason in ((DATABASE_FAILS, failure), (LOG_FAILS, self.wal_writer.failure)):
+        reasons = {DATABASE_FAILS: failure, LOG_FAILS: self.wal_writer.failure}
+        if self.watchdog.is_stuck:
+            reasons[LOG_FAILS if self.watchdog.stuck is Stuck.WRITING else APPLY_WAITS] = self.watchdog.reason
+        for text, reason in reasons.items():
             if reason:
                 response.errors.append(f"{text}: {reason}" if may_know else text)
         return self.headers.now() + response.SerializeToString()
@@ -138,6 +145,9 @@ class MaintenanceService:
 
         This does not wait for pending writes: they would block this call while the disk is full.
         """
+        silent_s = self.database.silent_s
+        if silent_s >= SIZE_TIMEOUT_S:  # one more call would only wait behind the one that hangs
+            return self.quota.size, self.database.failure or f"no answer for {silent_s:.0f} s"
         measuring: Deferred[Size] = self.database.run(lambda backend: backend.size())
         try:
             size = await measuring.addTimeout(SIZE_TIMEOUT_S, self.clock)

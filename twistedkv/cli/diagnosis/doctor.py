@@ -36,8 +36,8 @@ async def doctor(channel: Channel, production: bool = False) -> int:
     """Check the cluster for problems and suggest fixes.
 
     Checks members, standbys, leader, versions, alarms, quota, clocks, certificates, disk latency and automatic backups,
-    and whether all members have the same data. The exit status is 1 if there is a problem, and 0 if there are only
-    warnings.
+    whether each member can commit a request, and whether all members have the same data. The exit status is 1 if there
+    is a problem, and 0 if there are only warnings.
 
     With --production, it is also a problem if one of these is missing: automatic backups, compaction, users,
     encryption, a third member or a standby, and certificates that are renewed.

@@ -28,7 +28,9 @@ class MemberMetrics(Collector):
         member, reconfiguration = self._member, self._reconfiguration
         state, requests, cluster, wal = member.state, member.requests, member.cluster, member.wal
         applier, sweeper, database, installer = state.applier, state.sweeper, state.database, member.installer
-        writable = not (wal.writer.failure or database.failure or database.stalled_s)
+        watchdog = member.watchdog
+        hangs = watchdog.is_stuck and not installer.busy
+        writable = not (hangs or wal.writer.failure or database.failure or database.stalled_s)
         store, lessor, counts = applier.store, applier.lessor, applier.executor.counts
         hub, leases, reads, size = requests.hub, requests.leases, requests.reads, requests.quota.size
         retention = member.config.auto_compaction_retention
@@ -46,6 +48,10 @@ class MemberMetrics(Collector):
             ("etcd_mvcc_db_total_size_in_use_in_bytes", "Bytes of the database that are in use.", size.in_use),
             ("etcd_mvcc_db_open_read_transactions", "Database reads in progress.", database.open_reads),
             ("twistedkv_storage_accepts_changes", "0 while the WAL or the database cannot be written.", writable),
+            ("twistedkv_stuck_seconds", "For how long this member could not write or apply.", watchdog.stuck_s),
+            ("twistedkv_raft_log_bytes", "Size of the Raft log in memory.", wal.node.log.size_bytes),
+            ("twistedkv_raft_backlog_bytes", "Size of the entries that are not applied yet.", wal.node.backlog_bytes),
+            ("twistedkv_database_backlog_bytes", "Size of the changes not in the database.", database.backlog_bytes),
             ("twistedkv_auto_compaction_retention", "Seconds or revisions of history; 0 keeps all.", retention),
             ("etcd_debugging_mvcc_keys_total", "Number of keys.", len(store.index)),
             ("etcd_debugging_mvcc_current_revision", "Current revision.", store.revision),

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.calls import RecordedCall
@@ -13,9 +15,14 @@ from twistedkv.pb.health_pb2 import HealthCheckRequest, HealthCheckResponse, Hea
 class HealthServiceTests(SynchronousTestCase):
     """Check, List and Watch."""
 
+    def setUp(self) -> None:
+        self.is_serving = True
+        self.changes: list[Callable[[], None]] = []
+
     def call(self, method: str, service: str) -> RecordedCall:
         """Make a call for one service name."""
-        methods = {each.path.rpartition("/")[2]: each for each in health_methods()}
+        offered = health_methods(is_serving=lambda: self.is_serving, changes=self.changes)
+        methods = {each.path.rpartition("/")[2]: each for each in offered}
         return RecordedCall(methods[method], HealthCheckRequest(service=service).SerializeToString()).run()
 
     def status(self, call: RecordedCall) -> int:
@@ -28,6 +35,21 @@ class HealthServiceTests(SynchronousTestCase):
         call = self.call("Check", "")
         self.assertTrue(call.done)
         self.assertEqual(self.status(call), HealthCheckResponse.SERVING)
+
+    def test_a_member_that_is_stuck(self) -> None:
+        """It is NOT_SERVING. A watch gets each change once, until its client leaves."""
+        watch = self.call("Watch", "")
+        for is_serving in (True, False, False, True, False):
+            self.is_serving = is_serving
+            for notify in self.changes:
+                notify()
+        serving, not_serving = HealthCheckResponse.SERVING, HealthCheckResponse.NOT_SERVING
+        self.assertEqual(
+            [HealthCheckResponse.FromString(each).status for each in watch.sent], [serving, not_serving] * 2
+        )
+        self.assertEqual(self.status(self.call("Check", "")), not_serving)
+        watch.leave()
+        self.assertEqual(self.changes, [])
 
     def test_other_names_are_not_known(self) -> None:
         """As in etcd, other names are unknown, even those of existing services."""

@@ -1,0 +1,75 @@
+"""Finds members that run but cannot write or apply, from their status and from a request that goes through the log."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from twistedkv.admin.facts import ClusterFacts, Finding, Level, MemberFacts, count_votes
+from twistedkv.errors import APPLY_WAITS, DATABASE_FAILS, INSTALLS_SNAPSHOT, LOG_FAILS
+from twistedkv.gocompat.sizes import size_text
+
+# What a member of twistedkv applies without its database. Source: server/persistence/database.py
+MAX_WAITING_ROWS: Final = 50_000
+MAX_WAITING_BYTES: Final = 64 << 20
+
+
+def check_stuck(facts: ClusterFacts) -> Iterator[Finding]:
+    """Each member gets at most one finding, because its log and its database are usually on the same disk or server."""
+    for each in facts.members:
+        finding = _reported_by(each)
+        if finding is not None:
+            yield finding
+    voters, up, quorum = count_votes(facts.members)
+    stuck = [each.name for each in facts.members if each.is_stuck and not each.is_learner]
+    if up - len(stuck) < quorum <= up and voters > 1:
+        text = f"{up - len(stuck)} of {voters} voting members can write and apply changes, but {quorum} are needed"
+        advice = f"Repair {' or '.join(stuck)}. Until then, writes fail, at the latest when their buffers are full"
+        yield Finding(Level.PROBLEM, text, advice)
+        return  # that explains why requests fail at the other members
+    for each in facts.members:
+        if each.write_error and not each.is_stuck:
+            advice = (
+                "Run this again. If the problem remains, check its log, its disk and its connection to the leader. If "
+                "all members have it, begin with the leader"
+            )
+            level = Level.WARNING if each.is_replica else Level.PROBLEM
+            yield Finding(level, f"{each.name} responds, but a write through it fails: {each.write_error}", advice)
+
+
+def _reported_by(member: MemberFacts) -> Finding | None:
+    name = member.name
+    database = member.reason_for(DATABASE_FAILS)
+    log = member.reason_for(LOG_FAILS)
+    applying = member.reason_for(APPLY_WAITS)
+    if applying == INSTALLS_SNAPSHOT:
+        text = f"{name} is installing a snapshot from the leader, and serves clients again when that is done"
+        if not database:
+            return Finding(Level.WARNING, text, "Run this again in a minute")
+        return Finding(Level.PROBLEM, text, f"If this remains, check its database, which is busy or fails: {database}")
+    if database:
+        advice = (
+            f"Repair the database before you restart {name}, which cannot start without it. Until then, the member "
+            f"{_without_database(member)}"
+        )
+        return Finding(Level.PROBLEM, f"the database of {name} rejects writes: {database}", advice)
+    if log:
+        advice = (
+            "If its disk is full, make room. If the disk does not answer, see dmesg, and check the volume. If the log "
+            "is in a database, start that and its standby. The member then continues by itself"
+        )
+        return Finding(Level.PROBLEM, f"{name} cannot write its write-ahead log: {log}", advice)
+    if applying:
+        advice = "Check its database, and see its log. The member continues by itself when the database answers"
+        return Finding(Level.PROBLEM, f"{name} cannot apply changes: {applying}", advice)
+    return None
+
+
+def _without_database(member: MemberFacts) -> str:
+    """What the member does while its database fails."""
+    if member.reason_for(LOG_FAILS):
+        return "accepts no writes"
+    if member.reason_for(APPLY_WAITS):
+        return "applies no changes, so its clients should use other members. Afterwards, it catches up by itself"
+    limits = f"{MAX_WAITING_ROWS:,} changes or {size_text(MAX_WAITING_BYTES)}"
+    return f"keeps up to {limits} in memory and in its log, and cannot read old revisions"
