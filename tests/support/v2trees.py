@@ -8,10 +8,11 @@ from twistedkv.state.cluster.members import Membership
 from twistedkv.state.v2.clusternodes import create_nodes
 from twistedkv.state.v2.errors import V2Error
 from twistedkv.state.v2.events import PERMANENT, NodeView, V2Event
+from twistedkv.state.v2.history import V2History
 from twistedkv.state.v2.nodes import Node
 from twistedkv.state.v2.text import encode
 from twistedkv.state.v2.tree import V2Store
-from twistedkv.state.v2.watch import V2History, V2Hub
+from twistedkv.state.v2.watch import V2Hub
 
 START_NS = 1_700_000_000_000_000_000
 # Few names, so that they repeat. Includes non-ASCII, characters escaped in JSON, hidden names, and invalid UTF-8.

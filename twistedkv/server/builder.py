@@ -194,6 +194,7 @@ def _build_state(
         loaded.store.record(Bucket.META, name, value)
     loaded.store.slice = host.slicer.size
     loaded.v2.hub.limit(host.slicer.size)
+    loaded.v2.hub.history.fit_quota(host.config.quota_backend_bytes)
     applier = applier_type.of(loaded)
     connect_tokens(applier, tokens)
     times = TimeRecorder(host.wall_s, storage.recovered.last_index, storage.recovered.written_s)
@@ -349,6 +350,7 @@ def _build_requests(host: Host, life: Lifecycle, state: MemberState, wal: Member
         limit_bytes=config.quota_backend_bytes,
         measure=state.database.measure,
         backlog_bytes=lambda: state.database.backlog_bytes,
+        exempt_bytes=lambda: state.applier.v2.hub.history.database_bytes,
         # A full replica only refuses the writes of its own clients; an alarm would stop those of the whole cluster.
         raise_alarm=lambda: succeed(b"") if config.replica else proposer.propose_request(alarm),
         clock=reactor,

@@ -23,6 +23,9 @@ from twistedkv.storage.backend import Size
 from twistedkv.waiting.repeatederror import RepeatedError
 
 REFRESH_S = 1.0
+MAX_REFUSED_BYTES = 16 << 20  # of writes that wait for the alarm; further ones are refused without waiting
+
+_WAITER_BYTES = 1024  # approximate memory of a write that waits, without its request
 
 _log = Logger()
 
@@ -34,17 +37,20 @@ class Quota:
     Args:
         limit_bytes: the quota; unlimited if 0 or less.
         backlog_bytes: returns the size of the changes that are not in the database yet.
+        exempt_bytes: returns the size of what does not count, because no command deletes it: the v2 store's events.
     """
 
     limit_bytes: int
     measure: Callable[[], Deferred[Size]]
     backlog_bytes: Callable[[], int]
+    exempt_bytes: Callable[[], int]
     raise_alarm: Callable[[], Deferred[Any]]
     clock: IReactorTime
 
     def __post_init__(self) -> None:
         self.size = Size(0, 0)  # at the last measurement
         self._refused: list[Waiter[Any]] = []  # until the alarm is raised
+        self._refused_bytes = 0
         self._failure = RepeatedError()
         self._loop = LoopingCall(self.refresh)
         self._loop.clock = self.clock
@@ -56,7 +62,8 @@ class Quota:
         Excludes space that cannot be released only because another program is reading. That is temporary, but an alarm
         would remain.
         """
-        return self.size.total - self.size.held + self.backlog_bytes()
+        used_bytes = self.size.total - self.size.held + self.backlog_bytes()
+        return max(used_bytes - self.exempt_bytes(), 0)  # a database may compress what is exempt
 
     def start(self) -> None:
         """Measure the size now, and then once a second."""
@@ -71,7 +78,11 @@ class Quota:
         """Whether a write of about ``cost_bytes`` fits. If not, ``write`` fails after the alarm was raised."""
         if self.limit_bytes <= 0 or self.estimated_bytes + cost_bytes < self.limit_bytes:
             return True
+        if self._refused_bytes >= MAX_REFUSED_BYTES:  # without a quorum, the alarm takes the whole request timeout
+            write.fail(NoSpaceError())
+            return False
         self._refused.append(write)
+        self._refused_bytes += _WAITER_BYTES + cost_bytes
         if len(self._refused) == 1:
             used = self.estimated_bytes
             text = "database quota reached: {used} of {quota} bytes used; `tkv doctor` says how to make room"
@@ -90,6 +101,7 @@ class Quota:
 
     def _refuse(self, _: Any) -> None:
         refused, self._refused = self._refused, []
+        self._refused_bytes = 0
         for write in refused:
             write.fail(NoSpaceError())
 

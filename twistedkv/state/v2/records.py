@@ -2,8 +2,8 @@
 
 - ``Bucket.DIRECTORY`` has a record for each node. The key is the path, or ``#`` and the path's SHA-256 if the path is
   too long for a database index. :mod:`twistedkv.storage.columns` has the layout of the record.
-- ``Bucket.DIRECTORY_EVENTS`` has the recent events. All events of one write form a record; its key is the index of the
-  first one, in 20 digits. It is deleted when its last event leaves the history.
+- ``Bucket.DIRECTORY_EVENTS`` has the recent events. The events of one write form one or more records, the *chunks*. The
+  key of a chunk is the index of its first event, in 20 digits. It is deleted when its last event leaves the history.
 - ``directory_index`` in ``Bucket.META`` is the store's index, in decimal. Databases from before these records lack it.
 
 Invalid UTF-8 is preserved.
@@ -12,7 +12,7 @@ Invalid UTF-8 is preserved.
 from __future__ import annotations
 
 import struct
-from collections import defaultdict, deque
+from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from hashlib import sha256
 from itertools import islice
@@ -23,9 +23,10 @@ from twistedkv.slices import drained
 from twistedkv.state.cluster.members import Membership
 from twistedkv.state.v2.clusternodes import create_nodes
 from twistedkv.state.v2.events import PERMANENT, Action, NodeView, V2Event
+from twistedkv.state.v2.history import Chunk, V2History
 from twistedkv.state.v2.nodes import Node
 from twistedkv.state.v2.tree import CLUSTER, KEYS, V2Store
-from twistedkv.state.v2.watch import CAPACITY, V2History, V2Hub
+from twistedkv.state.v2.watch import V2Hub
 from twistedkv.storage.backend import Bucket
 from twistedkv.storage.columns import NODE
 
@@ -37,7 +38,9 @@ MAX_CHANGED_BYTES: Final = 16 << 20
 
 _IN_A_NEW_TREE: Final = ("/", CLUSTER, KEYS)
 _MAX_KEY_BYTES: Final = 1000  # PostgreSQL's b-tree takes 2,704
-_CHUNK_BYTES: Final = 4 << 20  # a record of events ends with the event that exceeds this
+# A chunk of several events has at most this fraction of the history's limit. So the events that have left the history,
+# and are still in its first chunk, take no more than that.
+_CHUNKS_IN_FULL_HISTORY: Final = 8
 _SHOWN: Final = 200  # bytes of a key shown in an error message
 
 # An event: action, flags (see _encode_event), lengths of key, value and previous value, then modified, created and
@@ -46,6 +49,9 @@ _EVENT: Final = Struct(">BBIIIQQqQQq")
 _NOTHING: Final = NodeView("", None, False, PERMANENT, (), 0, 0)
 _ACTIONS: Final = tuple(Action)
 _CODES: Final = {action: code for code, action in enumerate(_ACTIONS)}
+
+Record = Callable[[Bucket, bytes, bytes | None], None]
+"""Adds a record to the next write of the database; the value None deletes it."""
 
 
 def load_or_create(
@@ -95,16 +101,21 @@ def records_of(store: V2Store) -> Iterator[tuple[Bucket, bytes, bytes]]:
     for node in store.nodes():
         if node.modified or node.path not in _IN_A_NEW_TREE:
             yield Bucket.DIRECTORY, *_encode_node(node)
-    for first, record in _event_records(store.hub.history.events):
+    history = store.hub.history
+    for first, record in _event_records(history.events, _max_chunk_bytes(history)):
         yield Bucket.DIRECTORY_EVENTS, _events_key(first), record
 
 
 def count_changes(store: V2Store) -> int:
     """Approximate number of records that :func:`record_changes` will write; 0 if there are none."""
-    return 0 if store.is_changing else len(store.changed) + (store.hub.history.fresh > 0)
+    if store.is_changing:
+        return 0
+    history = store.hub.history
+    has_chunks_to_change = history.fresh > 0 or _is_first_chunk_obsolete(history) or _is_first_chunk_wasteful(history)
+    return len(store.changed) + int(has_chunks_to_change)
 
 
-def record_changes(store: V2Store, record: Callable[[Bucket, bytes, bytes | None], None]) -> None:
+def record_changes(store: V2Store, record: Record) -> None:
     """Call ``record`` for each record that has changed since the last time.
 
     Nodes and events are encoded here, not when they change, so a node that changes a thousand times between two writes
@@ -112,19 +123,58 @@ def record_changes(store: V2Store, record: Callable[[Bucket, bytes, bytes | None
     """
     if not count_changes(store):
         return
-    history = store.hub.history
     _record_nodes(store, record)
-    chunks = history.chunks
-    for first, events in _event_records(islice(history.events, len(history.events) - history.fresh, None)):
-        record(Bucket.DIRECTORY_EVENTS, _events_key(first), events)
-        chunks.append(first)
-    history.fresh = history.fresh_bytes = 0
-    while len(chunks) > 1 and chunks[1] <= history.first:  # all events of the first record have left the history
-        record(Bucket.DIRECTORY_EVENTS, _events_key(chunks.popleft()), None)
+    _record_events(store.hub.history, record)
     record(Bucket.META, META_DIRECTORY_INDEX, b"%d" % store.index)
 
 
-def _record_nodes(store: V2Store, record: Callable[[Bucket, bytes, bytes | None], None]) -> None:
+def _record_events(history: V2History, record: Record) -> None:
+    """Write the fresh events, and delete those that have left the history."""
+    fresh = islice(history.events, len(history.events) - history.fresh, None)
+    history.chunks.extend(_write_chunks(history, fresh, record))
+    history.mark_recorded()
+    while _is_first_chunk_obsolete(history):
+        _delete_first_chunk(history, record)
+    if _is_first_chunk_wasteful(history):
+        _delete_first_chunk(history, record)
+        end = history.chunks[0].first if history.chunks else history.last + 1
+        remaining = islice(history.events, end - history.first)
+        history.chunks.extendleft(reversed(_write_chunks(history, remaining, record)))
+
+
+def _is_first_chunk_obsolete(history: V2History) -> bool:
+    """Whether all events of the first chunk have left the history."""
+    return len(history.chunks) > 1 and history.chunks[1].first <= history.first
+
+
+def _is_first_chunk_wasteful(history: V2History) -> bool:
+    """Whether the first chunk has events that have left the history, and was written with a higher limit or none."""
+    if not history.chunks:
+        return False
+    chunk = history.chunks[0]
+    return chunk.first < history.first and chunk.size_bytes > _max_chunk_bytes(history)
+
+
+def _write_chunks(history: V2History, events: Iterable[V2Event], record: Record) -> list[Chunk]:
+    chunks = []
+    for first, encoded in _event_records(events, _max_chunk_bytes(history)):
+        record(Bucket.DIRECTORY_EVENTS, _events_key(first), encoded)
+        history.stored_bytes += len(encoded)
+        chunks.append(Chunk(first, len(encoded)))
+    return chunks
+
+
+def _delete_first_chunk(history: V2History, record: Record) -> None:
+    chunk = history.chunks.popleft()
+    history.stored_bytes -= chunk.size_bytes
+    record(Bucket.DIRECTORY_EVENTS, _events_key(chunk.first), None)
+
+
+def _max_chunk_bytes(history: V2History) -> int:
+    return history.limit_bytes // _CHUNKS_IN_FULL_HISTORY
+
+
+def _record_nodes(store: V2Store, record: Record) -> None:
     bucket = Bucket.DIRECTORY
     for path in store.changed:
         node = store.node(path)
@@ -133,7 +183,7 @@ def _record_nodes(store: V2Store, record: Callable[[Bucket, bytes, bytes | None]
     store.changed.clear()
 
 
-def record_if_many(store: V2Store, record: Callable[[Bucket, bytes, bytes | None], None]) -> None:
+def record_if_many(store: V2Store, record: Record) -> None:
     """Record changes early, so that they do not pile up for one long turn while the database is slow."""
     if store.hub.history.fresh_bytes > MAX_CHANGED_BYTES:
         record_changes(store, record)
@@ -174,37 +224,51 @@ def _events_key(first: int) -> bytes:
     return b"%020d" % first
 
 
-def _event_records(events: Iterable[V2Event]) -> Iterator[tuple[int, bytes]]:
-    """Encode events into records; yields the index of each record's first event, and the record."""
-    first, parts, size = 0, list[bytes](), 0
+def _event_records(events: Iterable[V2Event], max_bytes: int) -> Iterator[tuple[int, bytes]]:
+    """Encode events into chunks; yields the index of each chunk's first event, and its record.
+
+    Args:
+        max_bytes: only a chunk of a single event is larger.
+    """
+    parts: list[bytes] = []
+    first = size = 0
     for event in events:
-        first = first or event.index
         encoded = _encode_event(event)
+        if parts and size + len(encoded) > max_bytes:
+            yield first, b"".join(parts)
+            parts = []
+        if not parts:
+            first = event.index
+            size = 0
         parts.append(encoded)
         size += len(encoded)
-        if size >= _CHUNK_BYTES:
-            yield first, b"".join(parts)
-            first, parts, size = 0, [], 0
     if parts:
         yield first, b"".join(parts)
 
 
 def _load_history(records: Mapping[bytes, bytes], index: int) -> V2History:
-    events: deque[V2Event] = deque(maxlen=CAPACITY)
-    chunks = []
-    for key in sorted(records):
+    """Earlier releases stored a thousand events of any size. Those beyond the limit are dropped while they are read."""
+    keys = sorted(records)
+    chunks = [Chunk(_decimal(key), len(records[key])) for key in keys]
+    history = V2History(_stored_events(keys, records), chunks)
+    if history.events and history.last != index:
+        raise ValueError(f"the last event of the v2 store is {history.last}, and the store is at {index}")
+    return history
+
+
+def _stored_events(keys: Iterable[bytes], records: Mapping[bytes, bytes]) -> Iterator[V2Event]:
+    """Decode chunks, and check that their events are consecutive."""
+    last = 0
+    for key in keys:
         wanted = _decimal(key)
-        if events and wanted != events[-1].index + 1:
-            raise _damaged(key, f"does not follow event {events[-1].index}")
-        chunks.append(wanted)
+        if last and wanted != last + 1:
+            raise _damaged(key, f"does not follow event {last}")
         for event in _decode_events(key, records[key]):
             if event.index != wanted:
                 raise _damaged(key, f"has event {event.index} instead of {wanted}")
-            events.append(event)
+            yield event
+            last = wanted
             wanted += 1
-    if events and events[-1].index != index:
-        raise ValueError(f"the last event of the v2 store is {events[-1].index}, and the store is at {index}")
-    return V2History(events, chunks)
 
 
 def _encode_event(event: V2Event) -> bytes:

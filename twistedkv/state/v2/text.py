@@ -1,6 +1,6 @@
 """The v2 store as JSON, in etcd's format. Every snapshot that members send each other contains it.
 
-The JSON has the tree of nodes, the last thousand events in a ring buffer, the index and the request counters. We read
+The JSON has the tree of nodes, the recent events in a ring buffer, the index and the request counters. We read
 the output of every etcd 3.x, and write what etcd 3.5 would write for the same store. etcd cannot decode more than 5,000
 levels of directories; here there is no limit.
 
@@ -27,8 +27,9 @@ from twistedkv.gocompat.jsontext import loads, quoted, timestamp
 from twistedkv.slices import SLICE
 from twistedkv.state.v2.clusternodes import StoredCluster, read_cluster
 from twistedkv.state.v2.events import PERMANENT, Action, NodeView, V2Event
+from twistedkv.state.v2.history import CAPACITY, V2History
 from twistedkv.state.v2.tree import V2Store
-from twistedkv.state.v2.watch import CAPACITY, V2History, V2Hub
+from twistedkv.state.v2.watch import V2Hub
 
 _NO_END: Final = "0001-01-01T00:00:00Z"
 _FORMAT: Final = 2  # v2store/store.go, defaultVersion

@@ -1,4 +1,4 @@
-"""Watchers of the v2 store, and the last thousand events for watchers that start in the past.
+"""Watchers of the v2 store. Those that start in the past get events from :mod:`twistedkv.state.v2.history`.
 
 A watcher receives changes of the node at its path and, with ``recursive``, of all nodes below. Nodes whose name starts
 with ``_`` are hidden, with everything below them, from watchers above them. When a directory is removed, watchers of
@@ -7,25 +7,27 @@ every node in it are notified. Without ``stream``, a watcher is removed just bef
 Watchers are called while the change is applied, and must not change the store. After :meth:`V2Hub.limit`, only a slice
 of them is; the others get their events, in order, from :meth:`V2Hub.deliver_postponed`.
 
-Source: etcd ``server/etcdserver/api/v2store/{watcher,watcher_hub,event_history}.go``. As in etcd, a stream receives the
-removal of the node that it watches twice. Difference from etcd: a stream that starts in the past receives all events
-since then, while etcd sends one event and then nothing.
+Source: etcd ``server/etcdserver/api/v2store/{watcher,watcher_hub}.go``. As in etcd, a stream receives the removal of
+the node that it watches twice. Difference from etcd: a stream that starts in the past receives all events since then,
+while etcd sends one event and then nothing.
 """
 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Final, Protocol
 
 from twistedkv.slices import SliceSize, Steps
 from twistedkv.state.v2.errors import V2Code, V2Error
-from twistedkv.state.v2.events import Action, V2Event
+from twistedkv.state.v2.events import V2Event
+from twistedkv.state.v2.history import V2History
 
-CAPACITY: Final = 1000  # events in the history; etcd v2store/store.go, newWatchHub
+MAX_WATCHER_BYTES: Final = 512 << 20  # of all watchers together; enough for about 250,000
+
+_WATCHER_BYTES: Final = 2048  # approximate memory of a watcher and its request, without the path
 _DELIVERY_ITEMS: Final = 4  # a delivery counts as so many items of a slice, because it ends in a system call
-_FIXED_BYTES: Final = 100  # approximate size of the records of an event and its node, without their strings
 
 
 class V2Listener(Protocol):
@@ -49,66 +51,13 @@ class V2Watcher:
     listener: V2Listener
 
 
-class V2History:
-    """The last events, in order of their indexes and without gaps."""
-
-    def __init__(self, events: Iterable[V2Event] = (), chunks: Iterable[int] = ()) -> None:
-        self.events: deque[V2Event] = deque(events, CAPACITY)
-        self.chunks = deque(chunks)  # the keys of its records in the database as numbers, ascending
-        self.fresh = 0 if self.chunks else len(self.events)  # how many of them are not yet written to the database
-        self.fresh_bytes = sum(map(_size_of, self.events)) if self.fresh else 0  # at most, with their nodes
-
-    @property
-    def first(self) -> int:
-        """The index of the first event; 0 if there is none."""
-        return self.events[0].index if self.events else 0
-
-    @property
-    def last(self) -> int:
-        """The index of the last event; 0 if there is none."""
-        return self.events[-1].index if self.events else 0
-
-    def add(self, event: V2Event) -> None:
-        """Append an event; drops the oldest one if the history is full."""
-        self.events.append(event)
-        self.fresh_bytes += _size_of(event)
-        if self.fresh < CAPACITY:
-            self.fresh += 1
-
-    def scan(self, path: str, recursive: bool, since: int) -> V2Event | None:
-        """The first event from index ``since`` on that matches a watcher at ``path``; None if there is none yet.
-
-        As in etcd, more events match here than for a waiting watcher: hidden nodes are included, and the removal of a
-        directory matches every path that starts with the same characters, such as ``/foobar`` for ``/foo``.
-
-        Raises:
-            V2Error: some events since then have left the history. The error lacks the index of the store.
-        """
-        events = self.events
-        if since < self.first:
-            raise V2Error(V2Code.EVENT_INDEX_CLEARED, f"the requested history has been cleared [{self.first}/{since}]")
-        if since > self.last:
-            return None
-        below = path if path.endswith("/") else path + "/"
-        for position in range(since - self.first, len(events)):
-            event = events[position]
-            key = event.node.key
-            if event.refresh:
-                continue
-            if key == path or (recursive and key.startswith(below)):
-                return event
-            removed = event.previous if event.action in (Action.DELETE, Action.EXPIRE) else None
-            if removed is not None and removed.is_dir and path.startswith(key):
-                return event
-        return None
-
-
 class V2Hub:
     """All watchers of one member. Its :class:`~twistedkv.state.v2.tree.V2Store` notifies it of each change."""
 
     def __init__(self, history: V2History | None = None) -> None:
         self.history = history or V2History()
         self.count = 0  # number of watchers
+        self.watcher_bytes = 0  # their approximate memory
         self.requests = 0  # number of calls of watch()
         self._watchers: dict[str, dict[V2Watcher, None]] = {}  # by path, in order of registration
         self.postponed: deque[Iterator[None]] = deque()  # each step of these notifies one watcher
@@ -142,7 +91,7 @@ class V2Hub:
             index: the store's current index.
 
         Raises:
-            V2Error: some events since then have left the history.
+            V2Error: some events since then have left the history, or there are too many watchers.
         """
         self.requests += 1
         since = since or index + 1
@@ -154,9 +103,12 @@ class V2Hub:
         if event is not None and not stream:
             listener.happened(event)
             return None
+        if self.watcher_bytes + _watcher_bytes(path) > MAX_WATCHER_BYTES:
+            raise V2Error(V2Code.RAFT_INTERNAL, "twistedkv: this member has too many watchers", index)
         watcher = V2Watcher(path, recursive, stream, since, listener)
         self._watchers.setdefault(path, {})[watcher] = None
         self.count += 1
+        self.watcher_bytes += _watcher_bytes(path)
         if event is not None:
             self.catch_up(watcher, since)
         return watcher
@@ -167,6 +119,7 @@ class V2Hub:
         if at_path is not None and watcher in at_path:
             del at_path[watcher]
             self.count -= 1
+            self.watcher_bytes -= _watcher_bytes(watcher.path)
             if not at_path:
                 del self._watchers[watcher.path]
 
@@ -189,6 +142,7 @@ class V2Hub:
     def restored(self, history: V2History) -> None:
         """A snapshot has replaced the store with a later state. Deliver the events in between that ``history`` has."""
         untold = self.history.last + 1
+        history.limit(self.history.limit_bytes)
         self.history = history
         self._run(self._catch_up_all([each for at_path in self._watchers.values() for each in at_path], untold))
 
@@ -239,7 +193,7 @@ class V2Hub:
         self, watchers: list[V2Watcher], registered: dict[V2Watcher, None], event: V2Event, to_all: bool
     ) -> Iterator[None]:
         """Deliver an event to the recursive ``watchers``, or ``to_all``, unless they were removed meanwhile."""
-        share = self._share(_DELIVERY_ITEMS, _size_of(event))
+        share = self._share(_DELIVERY_ITEMS, _response_bytes(event))
         for watcher in watchers:
             if (to_all or watcher.recursive) and event.index >= watcher.since and watcher in registered:
                 self._deliver(watcher, event)
@@ -263,11 +217,14 @@ class V2Hub:
         watcher.listener.happened(event)
 
 
-def _size_of(event: V2Event) -> int:
-    """Approximate size of an event's record and its node's record."""
-    node, previous = event.node, event.previous
-    size = _FIXED_BYTES + 2 * (len(node.key) + len(node.value or ""))
-    return size if previous is None else size + len(previous.value or "")
+def _response_bytes(event: V2Event) -> int:
+    """The approximate size of what a watcher is sent for an event."""
+    views = (event.node,) if event.previous is None else (event.node, event.previous)
+    return sum(len(view.key) + len(view.value or "") for view in views)
+
+
+def _watcher_bytes(path: str) -> int:
+    return _WATCHER_BYTES + 2 * len(path)  # the request has the path, too
 
 
 def _is_hidden(path: str, key: str) -> bool:

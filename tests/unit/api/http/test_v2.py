@@ -18,7 +18,7 @@ from twistedkv.protocols.http1.bodies import LAST_CHUNK
 from twistedkv.protocols.http1.heads import parse_head
 from twistedkv.protocols.http1.responses import encode_response
 from twistedkv.protocols.httpserver import CHECK_INTERVAL_S, IDLE_TIMEOUT_S, MAX_WAITING_BYTES
-from twistedkv.state.v2.watch import CAPACITY
+from twistedkv.state.v2.history import CAPACITY
 
 WAIT = request("/v2/keys/foo?wait=true", b"", "GET")
 STREAM = request("/v2/keys/foo?wait=true&stream=true", b"", "GET")

@@ -19,7 +19,7 @@ from twistedkv.api.v2.site import V2Site
 from twistedkv.gocompat.forms import FORM_TYPE
 from twistedkv.protocols.http import NO_FIELDS, Answer
 from twistedkv.state.cluster.members import MemberInfo
-from twistedkv.state.v2.watch import CAPACITY
+from twistedkv.state.v2.history import CAPACITY
 
 NOW_S = 1_795_634_000.5
 FORM = (("content-type", FORM_TYPE),)

@@ -9,7 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.station import RecordedResult
 from twistedkv.errors import NoSpaceError, RequestTimeoutError
-from twistedkv.server.persistence.quota import Quota
+from twistedkv.server.persistence.quota import MAX_REFUSED_BYTES, Quota
 from twistedkv.storage.backend import BackendError, Size
 
 NO_ANSWER = "cannot measure the size of the database: no connection"
@@ -20,10 +20,11 @@ class QuotaTests(SynchronousTestCase):
 
     def setUp(self) -> None:
         self.size = Size(500, 500)
+        self.exempt_bytes = 0
         self.answers = True  # the database
         self.alarms: list[Deferred[None]] = []
         clock = Clock()
-        self.quota = Quota(1_000, self.measure, lambda: 100, self.raise_alarm, clock)
+        self.quota = Quota(1_000, self.measure, lambda: 100, lambda: self.exempt_bytes, self.raise_alarm, clock)
         self.quota.start()
         self.addCleanup(self.quota.stop)
         self.clock = clock
@@ -69,3 +70,19 @@ class QuotaTests(SynchronousTestCase):
         self.clock.advance(1)
         self.assertTrue(self.quota.admits(399, RecordedResult()))
         self.assertFalse(self.quota.admits(400, RecordedResult()))
+
+    def test_exempt_bytes(self) -> None:
+        """What no command can delete does not count."""
+        self.exempt_bytes = 300
+        self.assertTrue(self.quota.admits(699, RecordedResult()))
+        self.assertFalse(self.quota.admits(700, RecordedResult()))
+
+    def test_alarm_that_takes_long(self) -> None:
+        """Only a limited size of writes waits for an alarm, and the next alarm has the whole limit again."""
+        for alarm in range(2):
+            writes = [RecordedResult() for _ in range(3)]
+            for write in writes:
+                self.assertFalse(self.quota.admits(MAX_REFUSED_BYTES // 2, write))
+            self.assertEqual([write.done for write in writes], [False, False, True])
+            self.assertIsInstance(writes[-1].error, NoSpaceError)
+            self.alarms[alarm].callback(None)

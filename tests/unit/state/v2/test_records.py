@@ -14,9 +14,10 @@ from twistedkv.state.cluster.members import MemberInfo, Membership
 from twistedkv.state.v2.clusternodes import read_cluster
 from twistedkv.state.v2.errors import V2Error
 from twistedkv.state.v2.events import Action
+from twistedkv.state.v2.history import V2History
 from twistedkv.state.v2.records import count_changes, load_or_create, load_store, record_changes, records_of
 from twistedkv.state.v2.tree import V2Store
-from twistedkv.state.v2.watch import V2History, V2Hub
+from twistedkv.state.v2.watch import V2Hub
 from twistedkv.storage.backend import Bucket
 
 NODES, EVENTS, META = Bucket.DIRECTORY, Bucket.DIRECTORY_EVENTS, Bucket.META
@@ -208,7 +209,7 @@ class DrainTests(SynchronousTestCase):
             self.kept.directory.set(f"/1/{number}", False, "v" * (1 << 20))
         self.kept.drain()
         sizes = [len(chunk) for chunk in self.kept.database[EVENTS].values()]
-        self.assertEqual(len(sizes), 3)
+        self.assertEqual(len(sizes), 4)
         self.assertLess(max(sizes), 6 << 20)
         hub = self.kept.load().hub
         self.assertEqual(told(hub.history), told(self.kept.hub.history))

@@ -10,8 +10,9 @@ from tests.support.cputime import cpu_seconds
 from tests.support.treecase import NOON_NS, copied
 from twistedkv.state.v2.errors import V2Code, V2Error
 from twistedkv.state.v2.events import V2Event
+from twistedkv.state.v2.history import CAPACITY, V2History
 from twistedkv.state.v2.tree import V2Store
-from twistedkv.state.v2.watch import CAPACITY, V2History, V2Hub, V2Watcher
+from twistedkv.state.v2.watch import V2Hub, V2Watcher
 
 
 class RecordingListener:

@@ -11,11 +11,12 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.treecase import NOON_NS
 from tests.support.v2model import MODEL_SETTINGS, Model, ModelWatcher, Refused
-from twistedkv.state.v2 import watch as v2watch
+from twistedkv.state.v2 import history as v2history
 from twistedkv.state.v2.errors import V2Error
 from twistedkv.state.v2.events import V2Event
+from twistedkv.state.v2.history import V2History
 from twistedkv.state.v2.tree import V2Store
-from twistedkv.state.v2.watch import V2History, V2Hub, V2Watcher
+from twistedkv.state.v2.watch import V2Hub, V2Watcher
 
 CAPACITY = 12
 
@@ -158,5 +159,5 @@ class WatchModelTests(SynchronousTestCase):
 
     def test_matches_the_model(self) -> None:
         """Each watcher receives exactly the events that the model says, also across snapshots."""
-        self.patch(v2watch, "CAPACITY", CAPACITY)
+        self.patch(v2history, "CAPACITY", CAPACITY)
         run_state_machine_as_test(WatchMachine, settings=MODEL_SETTINGS)
