@@ -202,16 +202,13 @@ class KeysEndpoint:
     def encode_change(self, event: V2Event) -> bytes:
         """Encode a change, for the response to the write and for watchers.
 
-        A change with a TTL is encoded only once, so that all clients get the same TTL. Of the others, only the latest
-        stays encoded, because the hub's history keeps a thousand events.
+        All clients get the same TTL. Only the latest change stays encoded, because the history's limit has no room for
+        a second copy of each event.
         """
-        if event.encoded is not None:
-            return event.encoded
-        if event.node.expires_ns or (event.previous is not None and event.previous.expires_ns):
-            event.encoded = event_json(event, self._now_ns())
-            return event.encoded
         if event is not self._latest_change:
-            self._latest_change, self._latest_json = event, event_json(event, 0)
+            if event.shown_ns is None:
+                event.shown_ns = self._now_ns()
+            self._latest_change, self._latest_json = event, event_json(event, event.shown_ns)
         return self._latest_json
 
     def _fields(self, index: int) -> Fields:

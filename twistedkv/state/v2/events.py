@@ -46,7 +46,7 @@ class V2Event:
     previous: NodeView | None  # before; None if it did not exist
     etcd_index: int  # the store's index at the time of the event
     refresh: bool = False  # only the TTL was changed; watchers are not notified
-    encoded: bytes | None = None  # JSON for all clients, if it has a TTL
+    shown_ns: int | None = None  # when a client first got it; all clients get the TTLs that remained then
 
     @property
     def index(self) -> int:

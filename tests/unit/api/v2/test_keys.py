@@ -417,12 +417,21 @@ class WatchTests(KeysCase):
         self.assertEqual((outlet.ended, self.member.applier.v2.hub.count), (True, 0))
 
     def test_an_event_is_encoded_once_for_all(self) -> None:
-        """An event is encoded once for all watchers. The history keeps the result only if the event has a TTL."""
-        for body, is_kept in (("value=1", False), ("value=2&ttl=9", True)):
+        """An event is encoded once for all watchers."""
+        for body in ("value=1", "value=2&ttl=9"):
             outlets = [self.watch("/foo?wait=true")[0] for _ in range(3)]
             self.answer("PUT", "/foo", body)
             self.assertEqual(len({id(outlet.pieces[0]) for outlet in outlets}), 1)
-            self.assertEqual(self.member.applier.v2.hub.history.events[-1].encoded is not None, is_kept)
+
+    def test_a_later_watcher_gets_the_same_ttl(self) -> None:
+        """An event from the history has the TTL that its first watcher got."""
+        index = self.member.applier.v2.index + 1
+        first, _ = self.watch("/foo?wait=true")
+        self.answer("PUT", "/foo", "value=1&ttl=9")
+        self.answer("PUT", "/bar", "value=1")
+        self.member.clock.advance(3)
+        later, _ = self.watch(f"/foo?wait=true&waitIndex={index}")
+        self.assertEqual(later.pieces, first.pieces)
 
 
 class PermissionTests(KeysCase):
