@@ -26,24 +26,30 @@ import sys
 from collections import OrderedDict
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from hashlib import blake2b
 from threading import Thread, get_native_id
 from typing import Any, Final, TypeVar
 
 import bcrypt
-from twisted.internet.defer import Deferred, DeferredSemaphore, fail
+from twisted.internet.defer import Deferred, DeferredSemaphore, fail, maybeDeferred
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 from twisted.python.threadpool import ThreadPool
 
-from twistedkv.errors import Code, RPCError
+from twistedkv.errors import Code, RPCError, TooManyRequestsError
 from twistedkv.waiting.deferreds import DeferredGroup
 
 COST: Final = 10  # Go's bcrypt.DefaultCost: 2**10 rounds
 
+MAX_AT_ONCE: Final = 2  # threads; limits the CPU time that a flood of wrong passwords can use
+MAX_QUEUED: Final = 1024  # different passwords that wait for a thread; at the default cost, the last one waits 25 s
+MAX_WAITING_BYTES: Final = 64 << 20  # of the callers that wait; many of them may wait for the same check
+
+_CALLER_BYTES: Final = 4096  # approximate memory of a call that waits, without its name and password
+_COPIES: Final = 4  # of those in such a call: as received, and in the forms that it has decoded
 _MAX_BYTES: Final = 72
 _MAX_REMEMBERED: Final = 1024  # users with a cached digest
-MAX_AT_ONCE: Final = 2  # threads; limits the CPU time that a flood of wrong passwords can use
 _KEY_BYTES: Final = 32
 _NICENESS: Final = 5  # above the reactor's; more would make logins wait for seconds on a busy machine
 _T = TypeVar("_T")
@@ -80,6 +86,7 @@ class Passwords:
     def __init__(self, in_thread: Callable[[Callable[[], Any]], Deferred[Any]], cost: int = COST) -> None:
         self._in_thread = in_thread
         self._cost = cost
+        self.waiting_bytes = 0  # of the callers that wait for a check
         self._threads = DeferredSemaphore(MAX_AT_ONCE)
         self._key = os.urandom(_KEY_BYTES)
         self._right: OrderedDict[str, bytes] = OrderedDict()  # cached digests by user, least recently used first
@@ -87,16 +94,19 @@ class Passwords:
         self._dummy = f"$2a${cost:02d}${'.' * 53}"  # for unknown users; no known password matches it
 
     def hashed(self, password: bytes) -> Deferred[str]:
-        """Hash a new password. Fails with a KVError if it is too long."""
+        """Hash a new password. Fails with a KVError if it is too long, or if too many passwords wait."""
         if len(password) > _MAX_BYTES:
             return fail(RPCError(Code.INVALID_ARGUMENT, f"the password has more than {_MAX_BYTES} bytes"))
-        return self._run(lambda: bcrypt.hashpw(password, bcrypt.gensalt(self._cost, b"2a")).decode())
+        if self._is_queue_full:
+            return fail(TooManyRequestsError())
+        hashing: Deferred[str] = self._threads.run(self._in_thread, partial(_hash, password, self._cost))
+        return hashing
 
     def check(self, user: str, password: bytes, password_hash: str | None) -> bool | Deferred[bool]:
         """Check a password. Returns True at once if the result is cached, otherwise a Deferred.
 
-        The Deferred can be cancelled, and does not fail otherwise: unexpected errors are logged, and the result is
-        False.
+        The Deferred can be cancelled. It fails at once with TooManyRequestsError if too many checks wait. Unexpected
+        errors are logged, and the result is False.
 
         Args:
             password_hash: the user's bcrypt hash; None if the user does not exist.
@@ -108,13 +118,36 @@ class Passwords:
             self._right.move_to_end(user)
             return True
         is_running = digest in self._asked  # another connection has started the same check
+        caller_bytes = _CALLER_BYTES + _COPIES * (len(user) + len(password))
+        if self.waiting_bytes + caller_bytes > MAX_WAITING_BYTES or (self._is_queue_full and not is_running):
+            return fail(TooManyRequestsError())
+        self.waiting_bytes += caller_bytes
         answer = self._asked.setdefault(digest, DeferredGroup()).add()
+        answer.addBoth(self._stop_waiting, caller_bytes)
         if not is_running:
-            checking = self._run(lambda: _matches(password[:_MAX_BYTES], against, self._dummy))
-            checking.addErrback(_no_answer)
-            checking.addCallback(self._checked, user, digest)
-            checking.addErrback(lambda failure: _log.failure("cannot report the result of a password check", failure))
+            self._enqueue(user, digest, password[:_MAX_BYTES], against)
         return answer
+
+    @property
+    def _is_queue_full(self) -> bool:
+        return len(self._threads.waiting) >= MAX_QUEUED
+
+    def _stop_waiting(self, result: _T, caller_bytes: int) -> _T:
+        self.waiting_bytes -= caller_bytes
+        return result
+
+    def _enqueue(self, user: str, digest: bytes, password: bytes, password_hash: str) -> None:
+        checking = self._threads.run(self._check_if_wanted, user, digest, password, password_hash)
+        checking.addErrback(lambda failure: _log.failure("cannot report the result of a password check", failure))
+
+    def _check_if_wanted(self, user: str, digest: bytes, password: bytes, password_hash: str) -> Deferred[None]:
+        """Skip a check whose callers have all given up. Otherwise a flood would delay logins long after its end."""
+        if not self._asked[digest]:
+            del self._asked[digest]
+            # With an immediate result, the semaphore would start each further check by a deeper recursion.
+            return self._in_thread(lambda: None)
+        matching = maybeDeferred(self._in_thread, partial(_matches, password, password_hash, self._dummy))
+        return matching.addErrback(_no_answer).addCallback(self._checked, user, digest)
 
     def _checked(self, right: bool, user: str, digest: bytes) -> None:
         if right:
@@ -131,9 +164,9 @@ class Passwords:
         digest.update(password)
         return digest.digest()
 
-    def _run(self, function: Callable[[], _T]) -> Deferred[_T]:
-        running: Deferred[_T] = self._threads.run(self._in_thread, function)
-        return running
+
+def _hash(password: bytes, cost: int) -> str:
+    return bcrypt.hashpw(password, bcrypt.gensalt(cost, b"2a")).decode()
 
 
 def _matches(password: bytes, password_hash: str, dummy: str) -> bool:

@@ -10,6 +10,8 @@ from __future__ import annotations
 
 import re
 import secrets
+import sys
+from collections import OrderedDict
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
@@ -21,6 +23,7 @@ from twistedkv.gocompat.durations import parse_duration_s
 from twistedkv.state.auth.caller import Caller
 
 DEFAULT_TTL_S: Final = 300.0
+MAX_TOKENS: Final = 250_000  # simple ones, of about 300 bytes each
 
 _LETTERS: Final = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ"
 _PREFIX_LETTERS: Final = 16
@@ -71,6 +74,8 @@ class _Login:
 class SimpleTokens:
     """Random tokens. On each member, a token expires when it has not been used there for a while.
 
+    Beyond :data:`MAX_TOKENS`, the token that was unused for the longest time expires early. Its client logs in again.
+
     Args:
         seconds: the monotonic time.
         ttl_s: time from the last use of a token until it expires.
@@ -79,18 +84,20 @@ class SimpleTokens:
     def __init__(self, seconds: Callable[[], float], ttl_s: float = DEFAULT_TTL_S) -> None:
         self._seconds = seconds
         self._ttl_s = ttl_s
-        self._logins: dict[str, _Login] = {}
-        self._cleaned_s = seconds()
+        self._logins: OrderedDict[str, _Login] = OrderedDict()  # least recently used first
+
+    @property
+    def count(self) -> int:
+        """How many tokens are stored."""
+        return len(self._logins)
 
     def prefix(self) -> str:
         return "".join(secrets.choice(_LETTERS) for _ in range(_PREFIX_LETTERS))
 
     def issue(self, user: str, token: str, revision: int) -> str:
         now_s = self._seconds()
-        if now_s - self._cleaned_s > self._ttl_s:
-            self._cleaned_s = now_s
-            self._logins = {each: login for each, login in self._logins.items() if now_s - login.used_s <= self._ttl_s}
-        self._logins[token] = _Login(Caller(user), now_s)
+        self._logins[token] = _Login(Caller(sys.intern(user)), now_s)  # all tokens of a user share the name
+        self._drop_unused(now_s)
         return token
 
     def owner(self, token: str, revision: int) -> Caller | None:
@@ -102,15 +109,23 @@ class SimpleTokens:
             del self._logins[token]
             return None
         login.used_s = now_s
+        self._logins.move_to_end(token)
         if login.caller.revision != revision:
             login.caller = Caller(login.caller.user, revision)
         return login.caller
 
     def forget(self, user: str) -> None:
-        self._logins = {token: login for token, login in self._logins.items() if login.caller.user != user}
+        self._logins = OrderedDict((token, login) for token, login in self._logins.items() if login.caller.user != user)
 
     def clear(self) -> None:
         self._logins.clear()
+
+    def _drop_unused(self, now_s: float) -> None:
+        while self._logins:
+            oldest = next(iter(self._logins.values()))
+            if len(self._logins) <= MAX_TOKENS and now_s - oldest.used_s <= self._ttl_s:
+                return
+            self._logins.popitem(last=False)
 
 
 @dataclass(frozen=True, slots=True, repr=False)  # the keys must not appear in logs

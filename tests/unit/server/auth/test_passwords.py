@@ -12,8 +12,8 @@ from twisted.internet.defer import CancelledError, Deferred, fail
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.services import QUICK, Threads
-from twistedkv.errors import RPCError
-from twistedkv.server.auth.passwords import Passwords, patient_threads
+from twistedkv.errors import RPCError, TooManyRequestsError
+from twistedkv.server.auth.passwords import MAX_AT_ONCE, MAX_QUEUED, MAX_WAITING_BYTES, Passwords, patient_threads
 
 HANG_S = 30
 # of "pw", made by etcd 3.5.1
@@ -203,3 +203,50 @@ class PasswordsTests(SynchronousTestCase):
         self.assertEqual(len(self.flushLoggedErrors(OSError)), 1)
         broken = False
         self.assertTrue(self.right("u", b"pw", made))
+
+
+class LimitTests(SynchronousTestCase):
+    """The threads are busy until the test releases them."""
+
+    def setUp(self) -> None:
+        self.threads = Threads()
+        self.passwords = Passwords(self.threads, QUICK)
+        self.hash = self.successResultOf(self.passwords.hashed(b"pw"))
+        self.threads.held = []
+
+    def check(self, password: bytes) -> Deferred[bool]:
+        answer = self.passwords.check("ann", password, self.hash)
+        assert isinstance(answer, Deferred)
+        return answer
+
+    def test_full_queue(self) -> None:
+        """Further passwords are refused at once, but a caller may join a check that is queued."""
+        for number in range(MAX_AT_ONCE + MAX_QUEUED):
+            self.assertNoResult(self.check(b"%d" % number))
+        self.failureResultOf(self.check(b"pw"), TooManyRequestsError)
+        self.failureResultOf(self.passwords.hashed(b"pw"), TooManyRequestsError)
+        self.assertNoResult(self.check(b"7"))
+
+    def test_long_passwords(self) -> None:
+        """Callers count with their size, until they have their answer."""
+        password = bytes(MAX_WAITING_BYTES // 32)
+        for _ in range(7):
+            self.assertNoResult(self.check(password))
+        self.failureResultOf(self.check(password), TooManyRequestsError)
+        self.threads.release()
+        self.assertEqual(self.passwords.waiting_bytes, 0)
+
+    def test_callers_that_gave_up(self) -> None:
+        """Their passwords are not checked, so the next caller does not wait for that."""
+        checked: list[bytes] = []
+        real = bcrypt.checkpw
+        self.patch(bcrypt, "checkpw", lambda password, hashed: checked.append(password) or real(password, hashed))
+        for number in range(MAX_QUEUED):
+            abandoned = self.check(b"%d" % number)
+            abandoned.cancel()
+            self.failureResultOf(abandoned, CancelledError)
+        self.assertEqual(self.passwords.waiting_bytes, 0)
+        answer = self.check(b"pw")
+        self.threads.release()
+        self.assertTrue(self.successResultOf(answer))
+        self.assertEqual(checked[MAX_AT_ONCE:], [b"pw"])

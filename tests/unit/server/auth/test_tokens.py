@@ -16,6 +16,7 @@ from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
 from twistedkv.errors import RPCError
+from twistedkv.server.auth import tokens as tokens_module
 from twistedkv.server.auth.tokens import SimpleTokens, TokenOptionError, Tokens, open_tokens
 from twistedkv.state.auth.caller import Caller
 
@@ -33,6 +34,16 @@ class SimpleTokensTests(SynchronousTestCase):
             self.assertEqual(self.tokens.owner(token, revision), Caller("alice", revision))
         self.clock.advance(301)
         self.assertIsNone(self.tokens.owner(token, 2))
+
+    def test_limit(self) -> None:
+        """Beyond the limit, the token that was unused for the longest time is dropped."""
+        self.patch(tokens_module, "MAX_TOKENS", 2)
+        self.tokens.issue("alice", "a.1", 1)
+        self.tokens.issue("alice", "b.2", 1)
+        self.tokens.owner("a.1", 1)
+        self.tokens.issue("alice", "c.3", 1)
+        self.assertEqual([each for each in ("a.1", "b.2", "c.3") if self.tokens.owner(each, 1)], ["a.1", "c.3"])
+        self.assertEqual(self.tokens.count, 2)
 
     def test_invalidation(self) -> None:
         """The tokens of one user, or of all, can be invalidated."""
