@@ -23,6 +23,7 @@ from twistedkv.errors import InvalidAuthTokenError, KVError, UserEmptyError
 from twistedkv.pb.methods import Access
 from twistedkv.protocols.rpc import Call, Handler, Peer, ServerMethod
 from twistedkv.protocols.tls.issued import names_its_user
+from twistedkv.server.auth.earlycalls import EarlyCalls
 from twistedkv.server.auth.tokens import Tokens
 from twistedkv.server.core.reads import ReadIndexQueue
 from twistedkv.state.apply import Applier
@@ -45,6 +46,7 @@ class AccessControl:
 
     def __post_init__(self) -> None:
         self._store = self.applier.auth
+        self.early_calls = EarlyCalls(self.applier, self.when_applied)
         # Recent callers, by the header with the token, or else by the connection. This avoids verifying the signature
         # of a token for each call. Entries are short-lived, because tokens expire.
         self._callers: dict[str | Peer, Caller] = {}
@@ -102,7 +104,7 @@ class AccessControl:
             if index <= self.applier.applied_index:
                 raise
             # Another member has issued the token, and this one has not applied the login yet.
-            self.when_applied(index, partial(self._retry, access, handler, call))
+            self.early_calls.add(call, index, partial(self._retry, access, handler, call))
             return
         if access is Access.ADMIN:
             self._store.check_admin(caller)

@@ -11,6 +11,7 @@ from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.methods import Access, Method
 from twistedkv.pb.raft_internal_pb2 import InternalAuthenticateRequest
 from twistedkv.protocols.rpc import Call, MethodTable, Peer, ServerMethod
+from twistedkv.server.auth import earlycalls
 from twistedkv.state.auth.caller import NOBODY
 
 EMPTY = "etcdserver: user name is empty"
@@ -114,6 +115,21 @@ class AccessControlTests(SynchronousTestCase):
         self.assertEqual((call.done, self.handled), (False, []))
         self.assertEqual(self.log_in("ann"), f"abc.{index}")
         self.assertEqual(self.handled, [call])
+
+    def test_tokens_with_an_index_that_is_never_reached(self) -> None:
+        """The oldest calls are refused at the limit, a true token still works, and calls that end leave nothing."""
+        self.enable()
+        self.patch(earlycalls, "MAX_EARLY_BYTES", 10_000)
+        calls = [self.begin(Access.KEYS, {"token": f"abc.{1_000_000 + number}"}) for number in range(5)]
+        true_call = self.begin(Access.KEYS, {"token": f"abc.{self.member.applier.applied_index}"})
+        self.assertEqual([str(call.error) for call in calls[:4]], 4 * [INVALID])
+        self.log_in("ann")
+        self.assertEqual((self.handled, calls[-1].done), ([true_call], False))
+        calls[-1].done = True  # its client has left
+        self.log_in("ann")
+        self.assertEqual(
+            (self.member.access.early_calls.size_bytes, len(self.member.member.requests.apply_wait)), (0, 0)
+        )
 
     def test_token_is_still_unknown_after_the_wait(self) -> None:
         """If the token is still unknown, the call is refused."""
