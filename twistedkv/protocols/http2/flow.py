@@ -58,6 +58,7 @@ class Outflow:
 
     __slots__ = (
         "_credited_bytes",
+        "_dropped_turns",
         "_header_blocks",
         "_send_buffer_bytes",
         "framed_bytes",
@@ -84,6 +85,7 @@ class Outflow:
         self.paused = False  # the transport's buffer is full: send no DATA frames
         self.prefix = b""  # an HPACK table size update to send with the next header block
         self.turns: deque[Stream] = deque()  # streams with queued data and room in their own window
+        self._dropped_turns = 0  # streams that were dropped while in ``turns``, since it was last cleaned
         self.unsent_bytes = 0  # sum of all queues
         # Fast path: a stream that has sent nothing yet may send a DATA frame up to this size if it fits ``window``. 0
         # if the fast path cannot be used now.
@@ -172,6 +174,8 @@ class Outflow:
             stream.queue = None
             stream.queued_bytes = 0
             stream.tail = None
+            if stream.in_turn:
+                self._count_dropped_turn()
 
     def pump(self, left: int) -> tuple[list[Stream], list[Stream]]:
         """Send queued data as far as windows and transport allow, but at most ``left`` bytes.
@@ -233,6 +237,17 @@ class Outflow:
                 raise ProtocolError(ErrorCode.FLOW_CONTROL_ERROR, "stream window above 2^31-1")
             self.schedule(stream)
         self.update_quick_bytes()
+
+    def _count_dropped_turn(self) -> None:
+        """Remove dropped streams from the turns once they may be half of them.
+
+        :meth:`pump` removes them, too, but it never runs for a peer that gives no credit for the connection.
+        """
+        self._dropped_turns += 1
+        if 2 * self._dropped_turns > len(self.turns):
+            self.turns = deque(stream for stream in self.turns if stream.queue)
+            self._dropped_turns = 0
+            self.update_quick_bytes()
 
     def _send_tail(self, stream_id: int, tail: bytes) -> None:
         if tail:

@@ -46,6 +46,24 @@ class FlowTests(SynchronousTestCase):
         self.assertEqual(answer.messages, [message])
         self.assertTrue(client.server.idle)
 
+    def test_cancelled_calls_without_credit(self) -> None:
+        """A client that never gives credit for the connection leaves no cancelled calls behind, and loses no others."""
+        client = H2Client()
+        client.auto_ack = False
+        message = put_bytes(value=bytes(100_000))
+        kept = client.send(PUT, message)
+        client.pump()
+        for _ in range(50):
+            stream_id = client.send(PUT, put_bytes())
+            client.pump()
+            client.h2.reset_stream(stream_id)
+            client.pump()
+        self.assertLessEqual(len(client.server.flow.turns), 2)
+        client.h2.increment_flow_control_window(1_000_000)
+        client.h2.increment_flow_control_window(1_000_000, kept)
+        client.pump()
+        self.assertEqual(client.answers[kept].messages, [message])
+
     def test_answers_share_the_window(self) -> None:
         """Two large responses take turns."""
         client = H2Client(settings={4: 1 << 20})
