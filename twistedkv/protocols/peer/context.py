@@ -4,12 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from typing import Final
 
 from twistedkv.protocols.peer.client import Dialler
 from twistedkv.protocols.peer.identity import Identity
 from twistedkv.protocols.peer.receiver import PeerObserver, Receiver
 from twistedkv.raft.wire import EntryEncoder
 from twistedkv.reactor import Reactor
+
+MAX_SENDER_LABELS: Final = 1024
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,6 +26,13 @@ class PeerContext:
     dialler: Dialler
     wall_s: Callable[[], float]  # the time of day in seconds since 1970
     entries: EntryEncoder = field(default_factory=EntryEncoder)  # encodes log entries for all peers
+    _labelled: set[int] = field(default_factory=set, init=False)
+
+    def label_of(self, sender: int) -> int:
+        """The ID under which metrics count a posted message: 0 after too many IDs, because a sender can claim any."""
+        if len(self._labelled) < MAX_SENDER_LABELS:
+            self._labelled.add(sender)
+        return sender if sender in self._labelled else 0
 
     def report_dropped(self, member_id: int, count: int) -> None:
         """Report that messages to this member were dropped."""

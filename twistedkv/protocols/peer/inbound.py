@@ -34,14 +34,14 @@ def process_message(context: PeerContext, body: bytes, peer: Peer) -> Answer:
     except DecodeError as problem:
         _log.warn("invalid message from {peer}: {problem}", peer=peer.host, problem=problem)
         return error_text(400, "error unmarshalling raft message")
-    context.observer.received_bytes(message.sender, len(body))
+    context.observer.received_bytes(context.label_of(message.sender), len(body))
     refusal = _refusal_of(context, message, peer)
     if refusal is not None:
         return refusal
     if message.type is MessageType.SNAPSHOT:  # snapshots have a path of their own
         return error_text(500, "error processing raft message")
     if message.type is MessageType.APPEND:
-        context.observer.appends_received(message.sender, len(body), 1)
+        context.observer.appends_received(context.label_of(message.sender), len(body), 1)
     context.receiver.received(message)
     return _DONE
 
@@ -61,7 +61,7 @@ def _refusal_of(context: PeerContext, message: Message, peer: Peer) -> Answer | 
         to=message.to,
         reason=reason.decode("ascii"),
     )
-    context.observer.receive_failed(message.sender)
+    context.observer.receive_failed(context.label_of(message.sender))
     return Answer(403, JSON, b'{"message":"%b"}' % reason)
 
 
@@ -83,26 +83,27 @@ async def receive_snapshot(context: PeerContext, body: BodyReader, peer: Peer, c
     if refusal is not None:
         return refusal
     sender, observer = message.sender, context.observer
+    label = context.label_of(sender)
     _log.info("receiving a snapshot from {sender:x}", sender=sender)
     sink = context.receiver.snapshot_begin(message, crc32c)
-    observer.snapshot_receiving(sender)
+    observer.snapshot_receiving(label)
     try:
         while part := part or await body.read():
             writing = sink.write(part)
             if writing is not None:
                 await writing
-            observer.received_bytes(sender, len(part))
+            observer.received_bytes(label, len(part))
             part = b""
         await sink.finish()
     except Exception as error:
         sink.abort()
-        observer.snapshot_received(sender, False)
+        observer.snapshot_received(label, False)
         if isinstance(error, CancelledError):
             _log.warn("lost the connection while receiving a snapshot from {sender:x}", sender=sender)
             raise
         _log.error("cannot save a snapshot: {reason}", reason=error)
         return error_text(500, f"failed to save KV snapshot ({error})")
-    observer.snapshot_received(sender, True)
+    observer.snapshot_received(label, True)
     return _DONE
 
 

@@ -22,7 +22,7 @@ from twistedkv.protocols.peer.identity import PROBING_PATH, get_request
 from twistedkv.protocols.peer.interfaces import Reply, Version
 from twistedkv.protocols.peer.msgappv2 import AppendEncoder, MessageEncoder, StreamKind
 from twistedkv.protocols.peer.pipeline import Pipeline, SnapshotConnection
-from twistedkv.protocols.peer.streams import StreamReader, StreamWriter
+from twistedkv.protocols.peer.streams import StreamReader, StreamWriter, entry_bytes
 from twistedkv.raft.messages import Message, MessageType
 
 PROBE_INTERVAL_S: Final = 4.0  # etcd rafthttp/transport.go, ConnReadTimeout - time.Second
@@ -151,7 +151,7 @@ class PeerLink:
         """Count appends that go on the message stream because the append stream is not open."""
         appends = [message for message in messages if message.type is MessageType.APPEND]
         if appends:
-            size = sum(len(entry.data) for message in appends for entry in message.entries)
+            size = sum(map(entry_bytes, appends))
             self._context.observer.appends_sent(self._member_id, size, len(appends))
 
     def _lost(self, kind: StreamKind) -> None:

@@ -23,11 +23,13 @@ from twistedkv.protocols.peer.client import ConnectionPool, PersistentConnection
 from twistedkv.protocols.peer.context import PeerContext
 from twistedkv.protocols.peer.interfaces import Reply
 from twistedkv.protocols.peer.msgappv2 import MessageEncoder
+from twistedkv.protocols.peer.streams import entry_bytes
 from twistedkv.raft.messages import Message, MessageType
 from twistedkv.raft.wire import encode_message
 
 IN_FLIGHT: Final = 4  # concurrent posts; etcd rafthttp/pipeline.go, connPerPipeline
 MAX_QUEUED: Final = 64  # etcd rafthttp/pipeline.go, pipelineBufSize
+MAX_QUEUED_BYTES: Final = 128 << 20  # of the entries in queued messages
 SNAPSHOT_STALL_S: Final = 30.0  # timeout without progress
 SNAPSHOT_ANSWER_S: Final = 300.0  # time for the peer to save the snapshot
 SNAPSHOT_TURN_BYTES: Final = 1024 * 1024  # sent per reactor turn
@@ -51,14 +53,17 @@ class Pipeline:
         self._remote = remote
         self._observer = context.observer
         self._alive = alive
+        self.queued_bytes = 0  # of the entries in the queued messages
         self._queue: deque[Message] = deque()
         self._pool = ConnectionPool(context.dialler, urls)
         self._stopped = False
 
     def send(self, message: Message) -> bool:
         """Queue a message for posting; false if the queue is full."""
-        if len(self._queue) >= MAX_QUEUED:
+        queued_bytes = self.queued_bytes + entry_bytes(message)
+        if len(self._queue) >= MAX_QUEUED or (self._queue and queued_bytes > MAX_QUEUED_BYTES):
             return False
+        self.queued_bytes = queued_bytes
         self._queue.append(message)
         self._post()
         return True
@@ -67,11 +72,13 @@ class Pipeline:
         """Drop all messages and close the connections."""
         self._stopped = True
         self._queue.clear()
+        self.queued_bytes = 0
         self._pool.close()
 
     def _post(self) -> None:
         while self._queue and len(self._pool.busy) < IN_FLIGHT and not self._stopped:
             message = self._queue.popleft()
+            self.queued_bytes -= entry_bytes(message)
             encoded = encode_message(message, self._context.entries)
             self._observer.sent_bytes(self._remote, len(encoded))
             answer = self._pool.ask(partial(self._context.identity.post_request, encoded))

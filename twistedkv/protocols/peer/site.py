@@ -60,6 +60,7 @@ from twistedkv.protocols.uploads import BodyReader
 from twistedkv.state.cluster.levels import OWN_LEVEL
 
 MAX_BODY_BYTES: Final = 64 * 1024 * 1024  # of all requests but snapshots
+MAX_SNAPSHOTS: Final = 4  # received at the same time; more than one only after a change of the leader
 MAX_REFUSALS: Final = 64  # remembered, so that each sender from another cluster is logged only once
 
 _RAFT_PATHS: Final = frozenset({PIPELINE_PATH, SNAPSHOT_PATH, STREAM_PATH})  # only for compatible members
@@ -99,6 +100,7 @@ class PeerPortSite:
     def __post_init__(self) -> None:
         self.date = DateField(self.context.wall_s).value
         self._member_api: MemberAPI | None = None
+        self._snapshots = 0  # that are being received
         self._refusals: set[tuple[str, ...]] = set()  # already logged
         self._handlers: dict[str, _Handler] = {
             PIPELINE_PATH: self._take_message,
@@ -182,15 +184,25 @@ class PeerPortSite:
         self._note_sender(request.fields)
         outlet.respond(process_message(self.context, body, peer))
 
-    def _take_snapshot(self, request: _Requests, body: bytes, peer: Peer, outlet: Outlet) -> Callable[[], None]:
+    def _take_snapshot(self, request: _Requests, body: bytes, peer: Peer, outlet: Outlet) -> Callable[[], None] | None:
         assert isinstance(outlet, HTTP1Connection)
+        if self._snapshots >= MAX_SNAPSHOTS:  # each needs a file as large as the state
+            outlet.respond(error_text(503, "too many snapshots are being received"))
+            return None
         self._note_sender(request.fields)
         reader = BodyReader(outlet.transport)
         outlet.receive_body(reader)
         crc32c = parse_crc(request.fields.get(CRC_FIELD.lower()))
-        answer = Deferred.fromCoroutine(receive_snapshot(self.context, reader, peer, crc32c))
+        answer = Deferred.fromCoroutine(self._receive_snapshot(reader, peer, crc32c))
         _respond_later(outlet, answer)
         return answer.cancel
+
+    async def _receive_snapshot(self, reader: BodyReader, peer: Peer, crc32c: int | None) -> Answer:
+        self._snapshots += 1
+        try:
+            return await receive_snapshot(self.context, reader, peer, crc32c)
+        finally:
+            self._snapshots -= 1
 
     def _open_stream(self, request: _Requests, body: bytes, peer: Peer, outlet: Outlet) -> None:
         assert isinstance(outlet, HTTP1Connection)

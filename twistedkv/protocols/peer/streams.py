@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import ssl
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from enum import IntEnum
 from typing import Any, Final
@@ -40,6 +40,7 @@ ALIVE_INTERVAL_S: Final = READ_TIMEOUT_S / 3  # etcd rafthttp/stream.go, streamW
 REDIAL_S: Final = 0.1  # pause between attempts, as in etcd
 MAX_REDIAL_S: Final = 1.0  # a peer that returns connects to us, and then we connect at once
 MAX_WAITING: Final = 4096  # messages; etcd rafthttp/peer.go, streamBufSize
+MAX_WAITING_BYTES: Final = 128 << 20  # of their entries; twice what a follower forwards in one message
 WRITE_BYTES: Final = 256 * 1024  # per write, before checking whether the peer still reads
 
 _MAX_ERROR_BYTES: Final = 4096
@@ -66,8 +67,8 @@ MOVES: Final = {READY: Moves(BLOCKED, CLOSED), BLOCKED: Moves(READY, CLOSED), CL
 class StreamWriter:
     """Sends messages on a stream that a peer has opened.
 
-    Messages passed to one call of :meth:`send` are written together. While the peer does not read, a limited number of
-    messages is queued.
+    Messages passed to one call of :meth:`send` are written together. While the peer does not read, messages are queued,
+    up to a number and a size.
 
     Args:
         transport: the connection; the head of the response was already written.
@@ -86,6 +87,7 @@ class StreamWriter:
     lost: Callable[[], None]
 
     def __post_init__(self) -> None:
+        self.waiting_bytes = 0  # of the entries in the queued messages
         self._waiting: deque[Message] = deque()
         self._state = READY
         self._written_s = self.now_s
@@ -98,15 +100,17 @@ class StreamWriter:
         """Whether messages can be sent."""
         return self._state is not CLOSED
 
-    def send(self, messages: Iterable[Message]) -> int:
+    def send(self, messages: Sequence[Message]) -> int:
         """Send or queue messages; returns how many had to be dropped."""
         waiting = self._waiting
         waiting.extend(messages)
         if self._state is READY:
             self._write()
+        else:
+            self.waiting_bytes += sum(map(entry_bytes, messages))
         dropped = 0
-        while len(waiting) > MAX_WAITING:
-            waiting.pop()
+        while len(waiting) > MAX_WAITING or (self.waiting_bytes > MAX_WAITING_BYTES and len(waiting) > 1):
+            self.waiting_bytes -= entry_bytes(waiting.pop())
             dropped += 1
         return dropped
 
@@ -133,6 +137,7 @@ class StreamWriter:
         if self.open:
             self._state = MOVES[self._state][CLOSED]
             self._waiting.clear()
+            self.waiting_bytes = 0
             self.transport.abortConnection()
 
     def pauseProducing(self) -> None:
@@ -160,6 +165,7 @@ class StreamWriter:
             self._wrote = True
             self.transport.write(b"%x\r\n%b\r\n" % (size, frames[0] if len(frames) == 1 else b"".join(frames)))
             self.sent(size, len(frames), clock_s() - began_s)
+        self.waiting_bytes = sum(map(entry_bytes, waiting)) if waiting else 0
 
 
 class StreamReader:
@@ -343,6 +349,11 @@ class StreamReader:
                 text=text,
                 **fields,
             )
+
+
+def entry_bytes(message: Message) -> int:
+    """The size of the data in a message's entries. The rest of a message is small."""
+    return sum(len(entry.data) for entry in message.entries)
 
 
 def loss_reason(failure: Failure) -> str:

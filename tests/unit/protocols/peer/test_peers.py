@@ -14,13 +14,19 @@ from tests.support.peernet import CLUSTER, Network, pieces
 from tests.unit.protocols.peer.network import APPEND, HEARTBEAT, VOTE, NetworkCase, append, snapshot
 from twistedkv.app.pki.authority import ensure_certificates
 from twistedkv.protocols.http1.bodies import chunk
+from twistedkv.protocols.peer import context, pipeline, streams
 from twistedkv.protocols.peer.msgappv2 import MessageEncoder, StreamKind
 from twistedkv.protocols.peer.peers import MAX_REMOTES
 from twistedkv.protocols.peer.pipeline import MAX_QUEUED
+from twistedkv.protocols.peer.site import MAX_SNAPSHOTS
 from twistedkv.protocols.peer.streams import MAX_WAITING, READ_TIMEOUT_S, loss_reason
 from twistedkv.protocols.tls.contexts import TLSConfig
 from twistedkv.protocols.tls.layer import ClientContext, ServerContext
-from twistedkv.raft.messages import Message, MessageType
+from twistedkv.raft.messages import Entry, Message, MessageType
+
+
+def proposal(size_bytes: int) -> Message:
+    return Message(MessageType.PROPOSE, 2, 1, entries=[Entry(0, 0, bytes(size_bytes))])
 
 
 class StreamTests(NetworkCase):
@@ -135,6 +141,21 @@ class StreamTests(NetworkCase):
         received = [message.index for message in self.second.messages]
         self.assertEqual(received[:MAX_WAITING], list(range(MAX_WAITING)))
 
+    def test_large_messages_for_a_peer_that_does_not_read(self) -> None:
+        """The queue is limited in bytes, too. One message may have any size."""
+        self.patch(streams, "MAX_WAITING_BYTES", 1_000_000)
+        self.network.introduce()
+        for sizes, failed_sends in (([300_000] * 10, 6), ([300_000, 2_000_000], 6)):
+            for wire in self.network.wires:
+                wire.client.room = wire.server.room = 0
+            for size_bytes in sizes:
+                self.one.send([proposal(size_bytes)])
+            self.assertEqual(self.network.observers[1].failed_sends, failed_sends)
+            for wire in self.network.wires:
+                wire.client.room = wire.server.room = 1 << 40
+            self.network.settle()
+        self.assertEqual(len(self.second.messages), 6)
+
     def test_unread_stream(self) -> None:
         """A peer that does not read for five seconds is disconnected."""
         self.network.introduce()
@@ -205,6 +226,25 @@ class StreamTests(NetworkCase):
         self.network.settle()
         self.assertEqual(len(self.second.messages), MAX_QUEUED + 4)
 
+    def test_large_posts(self) -> None:
+        """The queue is limited in bytes, too, and has room again when they are sent."""
+        self.patch(pipeline, "MAX_QUEUED_BYTES", 100_000)
+        self.one.set_peer(2, [self.network.url(2)])
+        for rounds in (1, 2):
+            self.one.send([proposal(30_000)] * 20)
+            self.network.settle()
+            self.assertEqual(len(self.second.messages), rounds * (pipeline.IN_FLIGHT + 3))
+
+    def test_senders_in_metrics(self) -> None:
+        """Only a limited number of the IDs that posted messages claim become labels."""
+        self.patch(context, "MAX_SENDER_LABELS", 3)
+        labels: set[int] = set()
+        self.patch(self.network.observers[2], "received_bytes", lambda member_id, count: labels.add(member_id))
+        self.one.set_peer(2, [self.network.url(2)])
+        self.one.send([Message(HEARTBEAT, 2, sender, 3) for sender in range(100, 120)])
+        self.network.settle()
+        self.assertEqual((len(self.second.messages), len(labels - {0})), (20, 3))
+
     def test_lost_posts_are_reported(self) -> None:
         """A failed post is reported to Raft."""
         self.network.partition(2)
@@ -251,6 +291,21 @@ class SnapshotTests(NetworkCase):
         self.assertEqual(self.first.snapshots, [(2, True)])
         self.assertEqual(self.network.observers[1].snapshots, [("sending", 2, None), ("sent", 2, True)])
         self.assertEqual(self.network.observers[2].snapshots, [("receiving", 1, None), ("received", 1, True)])
+
+    def test_too_many_snapshots(self) -> None:
+        """A further snapshot is refused, until the others have ended."""
+        self.network.introduce()
+        self.second.slow_sinks = True
+        for _ in range(MAX_SNAPSHOTS + 1):
+            self.one.send_snapshot(snapshot(2, 1), pieces(1, 100), 0)
+        self.network.settle()
+        self.assertEqual((len(self.second.sinks), self.first.snapshots), (MAX_SNAPSHOTS, [(2, False)]))
+        self.second.slow_sinks = False
+        for sink in self.second.sinks:
+            sink.taken()
+        self.one.send_snapshot(snapshot(2, 1), pieces(1, 100), 0)
+        self.network.settle()
+        self.assertEqual(self.first.snapshots[1:], (MAX_SNAPSHOTS + 1) * [(2, True)])
 
     def test_slow_disk_slows_the_sender(self) -> None:
         """If the receiver's disk is slow, the sender stops reading the database, so neither buffers much."""
