@@ -70,6 +70,7 @@ class WatchHub:
         self.synced_revision = self.store.revision
         self.held_by: Lane | None = None  # this lane is about to sync its watches, so no further batch is taken
         self.watchers = 0  # number of watches of clients
+        self.watch_bytes = 0  # their approximate memory
         self.streams = 0
         self.behind = 0  # number of watches that are behind
         self._budget = self.delivery.budget

@@ -22,6 +22,9 @@ from twistedkv.state.watch.events import Events, Response, WatchOptions, id_fiel
 from twistedkv.state.watch.groups import Watch
 from twistedkv.storage.backend import FROM_KEY
 
+MAX_WATCH_BYTES = 1 << 30  # of all watches of a member; enough for about a million
+
+_WATCH_BYTES = 1024  # approximate memory of a watch without its keys
 _NO_ID = -1  # in responses that belong to no watch
 _CONTROL_ITEMS = 5  # of a slice, to end a watch or to send a notice
 
@@ -109,6 +112,8 @@ class WatchStream:
             refusal = "mvcc: watcher range is empty"
         elif watch_id and watch_id in self._watches:
             refusal = "mvcc: duplicate watch ID provided on the WatchStream"
+        elif hub.watch_bytes + _size_of(key, range_end) > MAX_WATCH_BYTES:
+            refusal = "twistedkv: this member has too many watches"
         if refusal:
             self._send(WatchResponse(watch_id=_NO_ID, created=True, canceled=True, cancel_reason=refusal), revision)
             return
@@ -123,6 +128,7 @@ class WatchStream:
         options = WatchOptions(key, range_end, puts, deletes, request.prev_kv, request.fragment)
         watch = StreamWatch(self, watch_id, options, revision, request)
         self._watches[watch_id] = watch
+        hub.watch_bytes += _size_of(key, range_end)
         self._send(WatchResponse(watch_id=watch_id, created=True), revision)
         hub.watchers += 1
         self._open += 1
@@ -174,7 +180,7 @@ class WatchStream:
         self.hub.cancel_progress(self._answer_progress)
         self.hub.streams -= 1
         if len(self._watches) == 1:  # the usual case needs no slices
-            self._remove(self._watches.popitem()[1])
+            self._forget(self._watches.popitem()[1])
         elif self._watches:
             self.hub.delivery.start(self._remove_all())
 
@@ -197,15 +203,20 @@ class WatchStream:
 
     def _end(self, watch: StreamWatch, reason: str = "") -> None:
         del self._watches[watch.id]
-        self._remove(watch)
+        self._forget(watch)
         self._send(WatchResponse(watch_id=watch.id, canceled=True, cancel_reason=reason), self.hub.revision)
 
     def _remove_all(self) -> Steps[None]:
         self._future.clear()
         while self._watches:
-            self._remove(self._watches.popitem()[1])
+            self._forget(self._watches.popitem()[1])
             if self.hub.delivery.budget.spend(_CONTROL_ITEMS):
                 yield
+
+    def _forget(self, watch: StreamWatch) -> None:
+        """Remove a watch that has left ``_watches``. One that a compaction has cancelled counts until then."""
+        self.hub.watch_bytes -= _size_of(watch.options.key, watch.options.range_end)
+        self._remove(watch)
 
     def _remove(self, watch: StreamWatch) -> None:
         if watch.closed:
@@ -266,3 +277,7 @@ class WatchStream:
                     self._timer = hub.after_progress_interval(self._on_timer)
             if hub.delivery.budget.spend(_CONTROL_ITEMS if watch.wants_progress else 1):
                 yield
+
+
+def _size_of(key: bytes, range_end: bytes) -> int:
+    return _WATCH_BYTES + len(key) + len(range_end)

@@ -16,7 +16,7 @@ from twistedkv.pb.rpc_pb2 import (
     WatchRequest,
     WatchResponse,
 )
-from twistedkv.server.watch import outbox
+from twistedkv.server.watch import outbox, stream
 from twistedkv.server.watch.hub import WatchHub
 from twistedkv.state.auth.store import AuthStore
 
@@ -57,6 +57,20 @@ class WatchServiceTests(SynchronousTestCase):
     def read(self, call: PausableCall) -> list[WatchResponse]:
         sent, call.sent = call.sent, []
         return [WatchResponse.FromString(message) for message in sent]
+
+    def test_too_many_watches(self) -> None:
+        """The watches of all streams count with their keys. A cancelled watch or a closed stream makes room."""
+        self.patch(stream, "MAX_WATCH_BYTES", 25_000)
+        create = WatchRequest(create_request=WatchCreateRequest(key=bytes(10_000)))
+        first, second = self.call(), self.call()
+        for call in (first, first, second):
+            self.ask(call, create)
+        self.ask(first, WatchRequest(cancel_request=WatchCancelRequest(watch_id=0)))
+        self.ask(second, create)
+        self.assertEqual([response.canceled for response in self.read(second)], [True, False])
+        first.leave()
+        second.leave()
+        self.assertEqual(self.member.hub.watch_bytes, 0)
 
     def test_requests_reach_the_stream(self) -> None:
         """Create, progress and cancel requests work; an empty request is ignored."""
