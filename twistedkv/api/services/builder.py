@@ -19,7 +19,7 @@ from twistedkv.api.services.maintenance import MaintenanceService
 from twistedkv.api.services.rangestream import RangeStreamService
 from twistedkv.api.services.reflection import ReflectionService
 from twistedkv.api.services.replies import ResponseHeaders
-from twistedkv.api.services.snapshot import send_snapshot
+from twistedkv.api.services.snapshot import SnapshotDownloads
 from twistedkv.api.services.watch import WatchService
 from twistedkv.protocols.rpc import Call, MethodTable, ServerMethod
 from twistedkv.server.auth.passwords import Passwords
@@ -149,7 +149,7 @@ def _maintenance(member: Member, headers: ResponseHeaders) -> MaintenanceService
         quota=requests.quota,
         reads=requests.reads,
         release=member.cluster.release,
-        send_snapshot=partial(send_snapshot, state, member.config.data_dir),
+        send_snapshot=SnapshotDownloads(state, member.config.data_dir).send,
         sweeper=state.sweeper,
         transfer=lambda target: transfer(member, target, requests.timeout_s),
         wal_writer=member.wal.writer,

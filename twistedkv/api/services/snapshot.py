@@ -21,8 +21,28 @@ from twistedkv.storage.backend import Backend
 
 BLOB_BYTES: Final = 32 * 1024
 READ_BYTES: Final = 32 * BLOB_BYTES  # read by each call on the storage thread
+MAX_DOWNLOADS: Final = 8  # at the same time; each has a temporary file as large as the state
 
 _log = Logger()
+
+
+class SnapshotDownloads:
+    """Sends snapshots to at most :data:`MAX_DOWNLOADS` clients at a time."""
+
+    def __init__(self, state: MemberState, directory: Path) -> None:
+        self._state = state
+        self._directory = directory
+        self._running = 0
+
+    async def send(self, call: Call) -> None:
+        """See :func:`send_snapshot`."""
+        if self._running >= MAX_DOWNLOADS:
+            raise RPCError(Code.RESOURCE_EXHAUSTED, f"twistedkv: {MAX_DOWNLOADS} snapshots are being sent; try later")
+        self._running += 1
+        try:
+            await send_snapshot(self._state, self._directory, call)
+        finally:
+            self._running -= 1
 
 
 async def send_snapshot(state: MemberState, directory: Path, call: Call) -> None:

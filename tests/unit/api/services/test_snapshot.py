@@ -10,7 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.calls import NarrowCall, RecordedCall
 from tests.support.services import ServingMember
-from twistedkv.api.services.snapshot import BLOB_BYTES, READ_BYTES
+from twistedkv.api.services.snapshot import BLOB_BYTES, MAX_DOWNLOADS, READ_BYTES
 from twistedkv.errors import Code, RPCError
 from twistedkv.pb.membership_pb2 import ClusterVersionSetRequest
 from twistedkv.pb.rpc_pb2 import CompactionRequest, PutRequest, SnapshotResponse
@@ -59,6 +59,15 @@ class SnapshotStreamTests(SynchronousTestCase):
             self.assertEqual(len(call.sent), sent)
             call.read()
         self.assertFalse(call.done)
+
+    def test_too_many_downloads(self) -> None:
+        """A further client is refused until one of the others has left."""
+        calls = [self.member.begin("Snapshot", kind=NarrowCall) for _ in range(MAX_DOWNLOADS)]
+        self.member.turn()
+        self.assertEqual(self.member.call("Snapshot").error.code, Code.RESOURCE_EXHAUSTED)
+        for call in calls:
+            call.leave()
+        self.assertIsNone(self.member.call("Snapshot").error)
 
     def test_a_client_that_leaves(self) -> None:
         """Whenever the client leaves, the file is deleted and compaction continues."""
