@@ -30,6 +30,7 @@ from twisted.logger import (
 )
 from twisted.python.logfile import LogFile
 
+from twistedkv.app.process.logstream import LogStream
 from twistedkv.app.process.systemd import JOURNAL, JournalObserver
 from twistedkv.config.options import JSON, Config
 from twistedkv.config.types import Rotation
@@ -70,6 +71,7 @@ class Log:
         self._otherwise = otherwise
         self._journal = journal
         self._files: list[LogFile] = []
+        self._streams: list[LogStream] = []
         self._previous: Any = None
 
     def observer(self) -> ILogObserver:
@@ -87,10 +89,20 @@ class Log:
             text = json_line if self._config.log_format == JSON else partial(eventAsText, includeTimestamp=False)
             return JournalObserver(lambda event: text(event).rstrip("\n"), self._observe("stderr"), self._journal)
         streams = {"default": sys.stderr, "stderr": sys.stderr, "stdout": sys.stdout}
-        file = streams[output] if output in streams else cast(TextIO, self._open(output))
+        file = self._without_blocking(streams[output]) if output in streams else cast(TextIO, self._open(output))
         if self._config.log_format == JSON:
             return FileLogObserver(file, json_line)
         return textFileLogObserver(file)
+
+    def _without_blocking(self, stream: TextIO) -> TextIO:
+        try:
+            descriptor = stream.fileno()
+        except (OSError, AttributeError):  # the program has replaced it by an object, or was started without it
+            return stream
+        if descriptor < 0:
+            return stream
+        self._streams.append(LogStream(descriptor))
+        return cast(TextIO, self._streams[-1])
 
     def _open(self, path: str) -> LogFile:
         rotation = self._config.log_rotation_config_json if self._config.enable_log_rotation else None
@@ -117,7 +129,9 @@ class Log:
         self._previous = signal.signal(signal.SIGHUP, rotate)
 
     def unwatch(self) -> None:
-        """Restore the SIGHUP handler from before :meth:`watch`."""
+        """Restore the SIGHUP handler from before :meth:`watch`, and give a slow reader a moment for the last lines."""
+        for stream in self._streams:
+            stream.drain()
         if self._previous is not None:
             signal.signal(signal.SIGHUP, self._previous)
             self._previous = None

@@ -1,0 +1,68 @@
+"""The log on a real pipe, whose reader is the test."""
+
+from __future__ import annotations
+
+import os
+import sys
+from queue import Queue
+
+from twisted.logger import LogEvent, LogLevel, globalLogPublisher
+from twisted.trial.unittest import SynchronousTestCase
+
+from twistedkv.app.process import logstream
+from twistedkv.app.process.logging import Log
+from twistedkv.app.process.logstream import LogStream
+from twistedkv.config.load import load_config
+
+HANG_S = 30
+LINES = [f"{number:0999}\n" for number in range(300)]  # more than a pipe takes
+
+
+class LogStreamTests(SynchronousTestCase):
+    def setUp(self) -> None:
+        reading, writing = os.pipe()
+        self.writer = os.fdopen(writing, "w")
+        self.addCleanup(self.writer.close)
+        self.reader = os.fdopen(reading)
+        self.addCleanup(self.reader.close)
+        self.stream = LogStream(writing)
+
+    def test_written_at_once(self) -> None:
+        """A line that fits the pipe does not wait for a thread."""
+        self.stream.write("\N{EURO SIGN}" * 5_000 + "\n")
+        self.assertEqual(self.stream.backlog_bytes, 0)
+        self.assertEqual(len(self.reader.readline()), 5_001)
+
+    def test_reader_that_hangs(self) -> None:
+        """Lines wait up to the limit, and arrive whole and in order. The number of the others is logged afterwards."""
+        self.patch(logstream, "MAX_BACKLOG_BYTES", 100_000)
+        events = Queue[LogEvent]()
+        globalLogPublisher.addObserver(events.put)
+        self.addCleanup(globalLogPublisher.removeObserver, events.put)
+        for line in LINES:
+            self.stream.write(line)
+        self.assertApproximates(self.stream.backlog_bytes, 99_000, 1_000)
+        received = [self.reader.readline() for _ in range(120)]  # the rest fits the pipe
+        dropped = events.get(timeout=HANG_S)["count"]
+        self.writer.close()
+        self.assertEqual(received + self.reader.readlines(), LINES[:-dropped])
+
+    def test_reader_that_is_gone(self) -> None:
+        """The backlog is dropped, and so are later lines."""
+        for line in LINES:
+            self.stream.write(line)
+        self.reader.close()
+        self.patch(logstream, "DRAIN_TIMEOUT_S", HANG_S)
+        self.stream.drain()
+        self.stream.write("later\n")
+        self.assertEqual(self.stream.backlog_bytes, 0)
+
+    def test_log_of_the_process(self) -> None:
+        """Logging to standard error returns although nobody reads it."""
+        self.patch(sys, "stderr", self.writer)
+        log = Log(load_config({}, {}), "stderr")
+        observer = log.observer()
+        for line in LINES:
+            observer({"log_level": LogLevel.info, "log_format": line.strip(), "log_time": 0.0, "log_namespace": "test"})
+        self.assertEqual([self.reader.readline()[-1000:] for _ in LINES], LINES)
+        log.unwatch()
