@@ -45,12 +45,12 @@ class Audit:
 
     Args:
         applier: has the current revision.
-        write: receives each line, without its end.
+        write: receives each line, without its end. Returns False if it drops the line; the next one then says so.
         wall_s: the time of day.
     """
 
     def __init__(
-        self, observer: CallObserver, applier: Applier, write: Callable[[str], None], wall_s: Callable[[], float]
+        self, observer: CallObserver, applier: Applier, write: Callable[[bytes], bool], wall_s: Callable[[], float]
     ) -> None:
         self.started = observer.started
         self.message_received, self.message_sent = observer.message_received, observer.message_sent
@@ -59,6 +59,7 @@ class Audit:
         self._applier = applier
         self._write = write
         self._wall_s = wall_s
+        self._dropped = 0  # lines since the last one that was accepted
 
     def handled(self, call: Call, code: int) -> None:
         """The call has ended with this gRPC code."""
@@ -106,7 +107,11 @@ class Audit:
             "revision": revision,
             **subject,
         }
-        self._write(orjson.dumps(line).decode())
+        if self._dropped:
+            line["dropped_before"] = self._dropped
+        # orjson's result has a buffer of at least 1 KiB, however short it is. A copy has not.
+        is_accepted = self._write(bytes(memoryview(orjson.dumps(line))))
+        self._dropped = 0 if is_accepted else self._dropped + 1
 
     def _matters(self, call: Call, code: int) -> bool:
         if call.method.path.startswith("/grpc."):  # health checks and reflection

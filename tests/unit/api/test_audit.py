@@ -42,7 +42,19 @@ class AuditTests(SynchronousTestCase):
         metrics = Metrics()
         metrics.count_calls_of([])
         self.lines: list[dict[str, Any]] = []
-        self.audit = Audit(metrics, self.member.applier, lambda line: self.lines.append(json.loads(line)), lambda: 0.0)
+        self.has_room = True
+        self.audit = Audit(metrics, self.member.applier, self.write, lambda: 0.0)
+
+    def write(self, line: bytes) -> bool:
+        if self.has_room:
+            self.lines.append(json.loads(line))
+        return self.has_room
+
+    def test_dropped_lines(self) -> None:
+        """The first line after a gap says how many lines are missing."""
+        for self.has_room in (True, False, False, True, True):
+            self.end("/etcdserverpb.KV/Put", pb.PutRequest(key=b"a"))
+        self.assertEqual([line.get("dropped_before") for line in self.lines], [None, 2, None])
 
     def end(self, path: str, request: Message, code: Code = Code.OK, caller: Caller = _ANN) -> Any:
         """End a call. Returns what is recorded of it, without what is always the same; None if nothing is."""

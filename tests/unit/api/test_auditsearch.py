@@ -76,7 +76,11 @@ class ServiceTests(LogCase):
         metrics = Metrics()
         metrics.count_calls_of([])
         self.lines: list[str] = []
-        self.audit = Audit(metrics, member.applier, self.lines.append, member.member.host.wall_s)
+        self.audit = Audit(metrics, member.applier, self.write_line, member.member.host.wall_s)
+
+    def write_line(self, line: bytes) -> bool:
+        self.lines.append(line.decode())
+        return True
 
     def find(self, seconds: Mapping[int, int]) -> Deferred[dict[int, str]]:
         self.path.write_text("\n".join(self.lines))

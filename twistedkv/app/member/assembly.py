@@ -166,7 +166,7 @@ async def start_member(
         metrics.include(collector)
     audit = find_authors = None
     if config.audit_log:
-        tree.add("audit-log", audit_log := AuditLogService(config.audit_log, platform.new_worker()))
+        tree.add("audit-log", audit_log := AuditLogService(config.audit_log, platform.new_worker(), platform.reactor))
         audit = Audit(metrics, applier, audit_log.write, wall_time)
         find_authors = partial(audit_log.find_authors, created_s=recorded_since_s(config.data_dir) or wall_time())
     backup = AutoBackup(member, platform.new_worker()) if config.backup_dir else None

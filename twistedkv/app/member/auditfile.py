@@ -1,61 +1,179 @@
-"""The file of the audit trail."""
+"""The file of the audit trail. A thread writes it, so a file or pipe that hangs does not stop the member."""
 
 from __future__ import annotations
 
+import os
 import sys
 from collections.abc import Mapping
-from logging import Handler, LogRecord, NullHandler, StreamHandler, makeLogRecord
-from logging.handlers import WatchedFileHandler
+from contextlib import suppress
 from pathlib import Path
-from typing import Any
+from typing import Final, TextIO
 
 from twisted.application.service import Service
-from twisted.internet.defer import Deferred, succeed
+from twisted.internet.defer import Deferred, TimeoutError, fail, succeed
+from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
+from twisted.python.failure import Failure
 
 from twistedkv.api.auditsearch import find_authors
+from twistedkv.errors import TooManyRequestsError
 from twistedkv.privatefiles import opener
 from twistedkv.server.persistence.worker import StorageWorker
+from twistedkv.waiting.repeatederror import RepeatedError
+
+MAX_UNWRITTEN_BYTES: Final = 32 << 20  # of lines; enough for more than 100,000 changes
+MAX_SEARCHES: Final = 64  # that wait for the thread
+STOP_TIMEOUT_S: Final = 5.0  # for the last lines
+
+_STANDARD_OUTPUT: Final = "-"
+_LINE_BYTES: Final = 40  # memory of a line without its text
 
 _log = Logger()
 
 
-class _AuditFile(WatchedFileHandler):
-    """A private file. It is opened again when another program, or SIGHUP, has moved it away."""
+class _File:
+    """A private file. It is opened again when another program, or SIGHUP, has moved it away. All methods block."""
 
-    def _open(self) -> Any:
-        return open(self.baseFilename, self.mode, encoding="utf-8", opener=opener)
+    def __init__(self, path: str) -> None:
+        self._path = os.path.abspath(path)
+        self._descriptor = self._open()
 
-    def handleError(self, record: LogRecord) -> None:
-        _log.failure("cannot write to the audit log {name}", name=self.baseFilename)
+    def write(self, data: bytes) -> None:
+        if self._was_moved():
+            moved, self._descriptor = self._descriptor, self._open()
+            os.close(moved)
+        _write_all(self._descriptor, data)
+
+    def close(self) -> None:
+        os.close(self._descriptor)
+
+    def _open(self) -> int:
+        return opener(self._path, os.O_WRONLY | os.O_APPEND | os.O_CREAT)
+
+    def _was_moved(self) -> bool:
+        try:
+            return not os.path.samestat(os.stat(self._path), os.fstat(self._descriptor))
+        except FileNotFoundError:
+            return True
+
+
+class _Stream:
+    """Standard output, or what the program has put in its place. All methods block."""
+
+    def __init__(self, stream: TextIO) -> None:
+        self._stream = stream
+        self._descriptor = -1
+        with suppress(OSError):
+            self._descriptor = stream.fileno()
+
+    def write(self, data: bytes) -> None:
+        if self._descriptor < 0:
+            self._stream.write(data.decode())
+            self._stream.flush()
+        else:  # a thread that hangs in the stream itself would hold its lock, which the process needs to exit
+            _write_all(self._descriptor, data)
+
+    def close(self) -> None:
+        """Leave the stream open for the rest of the program."""
 
 
 class AuditLogService(Service):
-    """Keeps the audit log open. The path ``-`` is standard output. ``worker`` searches the files."""
+    """Keeps the audit log open. The path ``-`` is standard output. ``worker`` writes and searches the files.
 
-    def __init__(self, path: str, worker: StorageWorker) -> None:
+    Attributes:
+        unwritten_bytes: of the lines that were accepted, and that the file does not have yet.
+    """
+
+    def __init__(self, path: str, worker: StorageWorker, clock: IReactorTime) -> None:
+        self.unwritten_bytes = 0
         self._path = path
         self._worker = worker
-        self._handler: Handler = NullHandler()
+        self._clock = clock
+        self._output: _File | _Stream
+        self._lines: list[bytes] = []  # not passed to the worker yet
+        self._writes = 0  # that the worker has not finished
+        self._searches = 0  # likewise
+        self._dropped = 0  # lines that were not reported in the log yet
+        self._failure = RepeatedError()
 
     def startService(self) -> None:
         """Open the file for appending; raises OSError if it cannot be written."""
+        self._output = _Stream(sys.stdout) if self._path == _STANDARD_OUTPUT else _File(self._path)
         super().startService()
-        self._handler = StreamHandler(sys.stdout) if self._path == "-" else _AuditFile(self._path)
         self._worker.start()
 
-    def write(self, line: str) -> None:
-        """Append a line."""
-        self._handler.emit(makeLogRecord({"msg": line}))
+    def write(self, line: bytes) -> bool:
+        """Append a line soon. Returns False if it is dropped, because too many lines wait."""
+        line_bytes = _LINE_BYTES + len(line)
+        if self.unwritten_bytes + line_bytes > MAX_UNWRITTEN_BYTES:
+            if not self._dropped:
+                _log.error("the audit log {name} hangs or is too slow; lines are being dropped", name=self._path)
+            self._dropped += 1
+            return False
+        self._lines.append(line)
+        self.unwritten_bytes += line_bytes
+        if not self._writes:  # otherwise the lines are collected for the next write
+            self._write_lines()
+        return True
 
     def find_authors(self, seconds: Mapping[int, int], created_s: float) -> Deferred[dict[int, str]]:
-        """See :func:`twistedkv.api.auditsearch.find_authors`."""
-        if self._path == "-":
+        """See :func:`twistedkv.api.auditsearch.find_authors`. Fails with a KVError if too many searches wait."""
+        if self._path == _STANDARD_OUTPUT:
             return succeed({})
-        return self._worker.run(find_authors, Path(self._path), seconds, created_s)
+        if self._searches >= MAX_SEARCHES:
+            return fail(TooManyRequestsError())
+        self._write_lines()  # the search must see them
+        self._searches += 1
+        # The caller gets a Deferred of its own, because a cancelled search still has its place in the worker's queue.
+        found: Deferred[dict[int, str]] = Deferred()
+        searching = self._worker.run(find_authors, Path(self._path), seconds, created_s)
+        searching.addBoth(self._searched, found)
+        return found
 
     def stopService(self) -> Deferred[None]:
-        """Close the file."""
+        """Write the remaining lines and close the file, but wait for at most :data:`STOP_TIMEOUT_S`."""
+        if not self.running:
+            return succeed(None)
         super().stopService()
-        self._handler.close()
-        return self._worker.stop()
+        self._write_lines()
+        self._worker.run(self._output.close).addErrback(self._failed)
+        return self._worker.stop().addTimeout(STOP_TIMEOUT_S, self._clock).addErrback(self._not_stopped)
+
+    def _write_lines(self) -> None:
+        if not self._lines:
+            return
+        lines, self._lines = self._lines, []
+        size_bytes = _LINE_BYTES * len(lines) + sum(map(len, lines))
+        self._writes += 1
+        writing = self._worker.run(self._output.write, b"\n".join([*lines, b""]))
+        writing.addCallbacks(lambda _: self._failure.clear(), self._failed)
+        writing.addCallback(self._written, size_bytes)
+
+    def _written(self, _: None, size_bytes: int) -> None:
+        self._writes -= 1
+        self.unwritten_bytes -= size_bytes
+        if not self._writes:
+            self._write_lines()
+        if self._dropped and self.unwritten_bytes < MAX_UNWRITTEN_BYTES // 2:
+            _log.warn(
+                "the audit log {name} is written again; it lacks {count} lines", name=self._path, count=self._dropped
+            )
+            self._dropped = 0
+
+    def _searched(self, result: dict[int, str] | Failure, found: Deferred[dict[int, str]]) -> None:
+        self._searches -= 1
+        found.callback(result)
+
+    def _failed(self, failure: Failure) -> None:
+        if failure.value is not None and self._failure.is_new(failure.value):
+            _log.error("cannot write to the audit log {name}: {error}", name=self._path, error=failure.value)
+
+    def _not_stopped(self, failure: Failure) -> None:
+        failure.trap(TimeoutError)
+        _log.error("the audit log {name} hangs; its last lines are lost", name=self._path)
+
+
+def _write_all(descriptor: int, data: bytes) -> None:
+    rest = memoryview(data)
+    while rest:
+        rest = rest[os.write(descriptor, rest) :]

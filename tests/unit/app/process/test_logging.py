@@ -23,13 +23,13 @@ from twisted.python.filepath import FilePath
 from twisted.trial.unittest import SynchronousTestCase
 from zope.interface import Interface, implementer
 
+from tests.support.workers import InlineWorker
 from twistedkv.app.member.auditfile import AuditLogService
 from twistedkv.app.process.launch import Launch
 from twistedkv.app.process.logging import Log, log_of_command, log_of_twistd
 from twistedkv.app.process.service import MemberProcess
 from twistedkv.app.service import MemberService
 from twistedkv.config.load import load_config
-from twistedkv.server.persistence.worker import StorageWorker
 
 
 @implementer(IReactorFromThreads)
@@ -101,14 +101,14 @@ class LogTests(SynchronousTestCase):
     def test_audit_log_is_rotated_too(self) -> None:
         """The member goes on in a new file, which only its user can read."""
         path = self.path.with_name("audit")
-        audit_log = AuditLogService(str(path), StorageWorker(_SignalReactor()))
+        audit_log = AuditLogService(str(path), InlineWorker(), self.reactor)
         audit_log.startService()
         self.addCleanup(audit_log.stopService)
-        audit_log.write("first")
+        audit_log.write(b"first")
         log = Log(load_config({"audit-log": str(path)}, {}), str(self.path))
         log.observer()
         log.rotate()
-        audit_log.write("second")
+        audit_log.write(b"second")
         self.assertEqual(path.with_name("audit.1").read_text(), "first\n")
         self.assertEqual(path.read_text(), "second\n")
         self.assertEqual(path.stat().st_mode & 0o777, 0o600)
