@@ -131,6 +131,8 @@ class Wire:
 class Recorder(Protocol):
     """Records all events. ``reply``, if set, computes the response to received data."""
 
+    request_bytes = unread_bytes = 0
+
     def __init__(self, reply: Callable[[bytes], bytes] | None = None) -> None:
         self.reply = reply
         self.received = b""
@@ -179,6 +181,8 @@ class FakeGrpc:
     Some words in the input have an effect: ``hold`` opens a call that :meth:`answer` ends, ``wait`` asks for a pause,
     ``quit`` for a close, and ``crash`` raises an exception, which the real class never does.
     """
+
+    request_bytes = unread_bytes = 0
 
     def __init__(self, peer: Peer) -> None:
         self.peer = peer

@@ -151,6 +151,7 @@ class HTTP1Connection(Protocol):
 
     # Defaults on the class save memory: thousands of connections may be idle or waiting for an event.
     on_writable: Callable[[], None] | None = None
+    request_bytes = 0  # of a body that arrives in pieces, until it is answered; or of a WebSocket message
     _was_blocked = False  # since the last flush, so a stream may wait for ``on_writable``
     _body: Body | None = None  # decodes the body that is being received
     _upload: Upload | None = None  # receives it
@@ -177,6 +178,11 @@ class HTTP1Connection(Protocol):
     def writable(self) -> bool:
         """Whether a stream may send more; false while the client reads too slowly."""
         return not self._blocked and self._out_bytes < MAX_UNSENT_BYTES
+
+    @property
+    def unread_bytes(self) -> int:
+        """The size of the output, if it waits until the client reads."""
+        return self._out_bytes if self._blocked else 0
 
     # --- called by the transport -------------------------------------------------------------------------------------
 
@@ -301,6 +307,7 @@ class HTTP1Connection(Protocol):
     def _complete(self, parts: Sequence[bytes]) -> None:
         """Send the end of the response."""
         self._cancel = self.on_writable = None
+        self.request_bytes = 0
         self._state = MOVES[self._state][CLOSING if self._head.close else IDLE]
         self._since_s = self._server.clock.seconds()  # the next request or idle period starts now
         self.send(*parts)
@@ -502,8 +509,10 @@ class _WholeBody:
         self._size += len(data)
         if self._size > self._route.limit_bytes:
             self._parts.clear()
+            self._connection.request_bytes = 0
         else:
             self._parts.append(data)
+            self._connection.request_bytes = self._size
 
     def complete(self) -> None:
         """Let the route answer. After a body that was too long, the connection is closed, as in Go."""

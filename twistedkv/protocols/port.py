@@ -36,6 +36,7 @@ from twistedkv.protocols.grpc.server import GrpcServerConnection
 from twistedkv.protocols.http2.frames import PREFACE
 from twistedkv.protocols.http2.limits import WINDOW_S
 from twistedkv.protocols.httpserver import HTTP1Connection
+from twistedkv.protocols.memory import UNCOUNTED_BYTES, RequestMemory, StalledOutput
 from twistedkv.protocols.moves import Moves
 from twistedkv.protocols.rpc import Peer
 from twistedkv.protocols.sockets.poller import SUPPORTED, Poller
@@ -61,6 +62,7 @@ TICK_S: Final = 0.05  # how often deadlines are checked
 KEEPALIVE_TICK_S: Final = 1.0  # minimum time between keepalive checks
 STOP_TIMEOUT_S: Final = 1.0  # watches end only then, and a standby waits for the end of this process
 BACKLOG: Final = 1024
+MAX_CONNECTIONS: Final = 65_536  # of one port; further ones are closed at once
 
 _log = Logger()
 
@@ -116,17 +118,22 @@ class AcceptedConnection(Protocol):
                 self._write_batch.mark(self)
             if not grpc.idle:
                 self._port.watch_deadlines()
+                if grpc.request_bytes > UNCOUNTED_BYTES:
+                    self._port.request_memory.count(self)
             if grpc.held:
                 self.transport.pauseProducing()
                 self._port.hold(self)
         elif self._http1 is not None:
             with self._write_batch:
                 self._http1.dataReceived(data)
+            if self._http1.request_bytes > UNCOUNTED_BYTES:
+                self._port.request_memory.count(self)
         else:
             self._open(data)
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
         self._cancel_timeout()
+        self._port.request_memory.forget(self)
         if self._grpc is not None:
             self._port.grpc_connections.pop(self, None)
             self._port.held.pop(self, None)
@@ -139,6 +146,18 @@ class AcceptedConnection(Protocol):
     def is_open(self) -> bool:
         """Whether the protocol is known."""
         return self._grpc is not None or self._http1 is not None
+
+    @property
+    def request_bytes(self) -> int:
+        """See :class:`~twistedkv.protocols.memory.Client`."""
+        protocol = self._grpc or self._http1
+        return 0 if protocol is None else protocol.request_bytes
+
+    @property
+    def unread_bytes(self) -> int:
+        """See :class:`~twistedkv.protocols.memory.Client`."""
+        protocol = self._grpc or self._http1
+        return 0 if protocol is None else protocol.unread_bytes
 
     def resume(self) -> None:
         """Process the data that was held back, and resume reading unless the limit is reached again."""
@@ -301,12 +320,14 @@ class HTTPPort:
         self._outgoing = outgoing
         self.grpc_connections: dict[AcceptedConnection, None] = {}
         self.held: dict[AcceptedConnection, None] = {}  # not read until the next window
+        self.request_memory = RequestMemory()
         self._state = PortState.LISTENING
         self._handshakes = HandshakeLimiter()  # of all listeners
         self._poller = Poller(reactor, write_batch) if SUPPORTED and IReactorFDSet.providedBy(reactor) else None
         self._listeners: list[IListeningPort] = []
         self._revocations: list[LoopingCall] = []
         self._open: dict[DirectTransport | TLSDetector, AcceptedConnection] = {}
+        self.stalled_output = StalledOutput(reactor, self._open.values)
         self._ticking: IDelayedCall | None = None
         self._stopped: Deferred[None] = Deferred()
         self._deadline: IDelayedCall | None = None
@@ -360,8 +381,9 @@ class HTTPPort:
         return ProtocolFactory(partial(self._accept, context, plaintext))
 
     def _accept(self, context: ServerContext | None, plaintext: bool) -> DirectTransport | TLSDetector | None:
-        if self.stopping:
+        if self.stopping or len(self._open) >= MAX_CONNECTIONS:
             return None
+        self.stalled_output.start()
         return self._build_either(context) if plaintext and context is not None else self.build(context)
 
     def build(self, context: ServerContext | None, client: Peer | None = None) -> DirectTransport:
@@ -485,6 +507,8 @@ class HTTPPort:
 
     def _closed(self, transport: DirectTransport | TLSDetector) -> None:
         self._open.pop(transport, None)
+        if not self._open:
+            self.stalled_output.stop()
         self._finish()
 
     def _finish(self) -> None:

@@ -95,6 +95,7 @@ class WebSocket:
         self._frames = FrameProtocol(client=False, extensions=[])
         self._requests: _Requests | None = None
         self._call: GatewayCall | None = None
+        self._ping: bytes | None = None  # the payload of the last one, until it is answered
         self._over = False
 
     @property
@@ -111,7 +112,8 @@ class WebSocket:
                 if self._over:
                     return
                 if frame.opcode is Opcode.PING:
-                    self._link.send(bytes(self._frames.pong(payload)))
+                    self._ping = payload
+                    self._answer_ping()
                 elif frame.opcode is Opcode.CLOSE:
                     self._close(payload[0], "")
                 elif frame.opcode is not Opcode.PONG:
@@ -119,6 +121,8 @@ class WebSocket:
                     self._take(text, frame.message_finished)
         except ParseFailed as error:
             self._close(error.code, str(error))
+        if self._requests is not None:
+            self._link.request_bytes = len(self._requests.text)
 
     def lost(self) -> None:
         """Cancel the call; the client has disconnected."""
@@ -191,7 +195,14 @@ class WebSocket:
             head = head._replace(metadata={"authorization": self._token} if self._token else {}, timeout_s=None)
             self._call = gateway.call(method, head, self._peer, b"", self, chain([first], requests))
 
+    def _answer_ping(self) -> None:
+        """While the client does not read, only its last ping waits for an answer. RFC 6455 §5.5.3."""
+        if self._ping is not None and self.writable and not self._over:
+            self._link.send(bytes(self._frames.pong(self._ping)))
+            self._ping = None
+
     def _has_room(self) -> None:
+        self._answer_ping()
         if self.on_writable is not None:
             self.on_writable()
 

@@ -21,7 +21,7 @@ from twistedkv.protocols.http2 import frames
 from twistedkv.protocols.http2.frames import END_HEADERS, END_STREAM, HEAD, WORD, ErrorCode, StreamError
 from twistedkv.protocols.http2.hpack import Fields
 from twistedkv.protocols.http2.keepalive import DEFAULT_KEEPALIVE, Keepalive
-from twistedkv.protocols.http2.limits import STREAM_POINTS, Limits, limit_exceeded
+from twistedkv.protocols.http2.limits import CALL_BYTES, STREAM_POINTS, Limits, limit_exceeded
 from twistedkv.protocols.http2.server import ServerConnection
 from twistedkv.protocols.http2.streams import Stream
 from twistedkv.protocols.parts import COPIED_BYTES
@@ -258,6 +258,8 @@ class GrpcCall(Call, Stream):
 
     def _account(self, held_bytes: int) -> None:
         """Report to the connection how many bytes of the request are buffered."""
+        if not (self.remote_closed or self.done):
+            held_bytes += len(self.message)  # a complete message waits for the end of the request
         more = held_bytes - self._held_bytes
         self._held_bytes = held_bytes
         self.connection.hold(more)
@@ -377,6 +379,11 @@ class GrpcServerConnection(ServerConnection[Request]):
         for call in calls:
             if call.deadline_s <= now_s:
                 call.time_out()
+
+    @property
+    def request_bytes(self) -> int:
+        """The approximate memory of incomplete requests and open calls."""
+        return self._held_bytes + CALL_BYTES * len(self.streams)
 
     def hold(self, size: int) -> None:
         """Add ``size``, which may be negative, to the number of buffered request bytes.

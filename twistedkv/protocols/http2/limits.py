@@ -19,6 +19,7 @@ WINDOW_S: Final = 0.2
 MAX_WAITS: Final = 25  # windows in a row; then the connection is closed
 LARGE_RESPONSES: Final = 8  # so many of any size do not count as unread, because reading one may take long
 STREAM_POINTS: Final = 20  # for a stream until its request is complete, and for a reset
+CALL_BYTES: Final = 2048  # approximate memory of an open call, without its request
 
 
 @dataclass(frozen=True, slots=True)

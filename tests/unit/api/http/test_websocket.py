@@ -112,6 +112,20 @@ class WebSocketTests(SynchronousTestCase):
         (frame,) = self.received(self.wire.send(bytes(self.frames.ping(b"hi"))))
         self.assertEqual((frame.opcode, frame.payload), (Opcode.PONG, b"hi"))
 
+    def test_pings_of_a_client_that_does_not_read(self) -> None:
+        """Only the last one is answered, when the client reads again."""
+        self.open()
+        self.wire.protocol.pauseProducing()
+        self.wire.send(b"".join(bytes(self.frames.ping(b"%d" % number)) for number in range(100)))
+        self.wire.protocol.resumeProducing()
+        self.assertEqual([frame.payload for frame in self.received(self.wire.taken())], [b"99"])
+
+    def test_incomplete_message_is_counted(self) -> None:
+        """The port limits the incomplete requests of all its connections."""
+        self.open()
+        self.wire.send(bytes(self.frames.send_data(" " * 500, fin=False)))
+        self.assertEqual(self.wire.protocol.request_bytes, 500)
+
     def test_invalid_first_request(self) -> None:
         """An invalid first request gets etcd's error as the last message."""
         self.open()

@@ -171,6 +171,14 @@ class LimitTests(SynchronousTestCase):
             client.pump()
         self.check_calm(client)
 
+    def test_complete_messages_of_incomplete_requests(self) -> None:
+        """A message counts until its request has ended."""
+        client = H2Client(Limits(held_bytes=50_000))
+        for _ in range(4):
+            client.send_body(client.open(PUT), framed(bytes(15_000)))
+            client.pump()
+        self.check_calm(client)
+
     def test_consumed_requests(self) -> None:
         """Consumed requests do not count towards the limit."""
         client = H2Client(Limits(held_bytes=50_000))

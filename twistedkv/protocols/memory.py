@@ -1,0 +1,143 @@
+"""Limits for the memory of all connections of a port together. Each connection also has limits of its own."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+from typing import Final, NamedTuple, Protocol
+
+from twisted.internet.interfaces import IDelayedCall, IReactorTime
+from twisted.logger import Logger
+
+MAX_REQUEST_MEMORY_BYTES: Final = 512 << 20
+MAX_STALLED_BYTES: Final = 512 << 20
+UNCOUNTED_BYTES: Final = 128 << 10  # a connection that needs no more is neither counted nor closed
+CHECK_INTERVAL_S: Final = 1.0
+STALLED_CHECKS: Final = 2  # in a row without progress; then a client counts as stalled
+
+_log = Logger()
+
+
+class Client(Protocol):
+    """The connection of a client."""
+
+    @property
+    def request_bytes(self) -> int:
+        """The approximate memory of its incomplete requests and open calls."""
+
+    @property
+    def unread_bytes(self) -> int:
+        """The size of the output that waits until the client reads; 0 while it only waits for its turn."""
+
+    def abort(self) -> None:
+        """Close the connection at once."""
+
+
+class RequestMemory:
+    """Limits the memory that all connections of a port together need for their incomplete requests and open calls.
+
+    At the limit, the connection that needs the most is closed. If the newest request were refused instead, one client
+    that never completes its requests could lock out all others.
+
+    Attributes:
+        size_bytes: of the connections, each as it was when it was last counted.
+    """
+
+    def __init__(self) -> None:
+        self.size_bytes = 0
+        self._counted: dict[Client, int] = {}
+
+    def count(self, client: Client) -> None:
+        """Count a connection that has received data, and needs more than :data:`UNCOUNTED_BYTES`."""
+        request_bytes = client.request_bytes
+        self.size_bytes += request_bytes - self._counted.get(client, 0)
+        self._counted[client] = request_bytes
+        if self.size_bytes > MAX_REQUEST_MEMORY_BYTES:
+            self._make_room()
+
+    def forget(self, client: Client) -> None:
+        """The connection is closed."""
+        self.size_bytes -= self._counted.pop(client, 0)
+
+    def _make_room(self) -> None:
+        # Requests end without being counted again, so the sum may be out of date.
+        current = {client: client.request_bytes for client in self._counted}
+        self._counted = {client: size for client, size in current.items() if size > UNCOUNTED_BYTES}
+        self.size_bytes = sum(self._counted.values())
+        while self.size_bytes > MAX_REQUEST_MEMORY_BYTES:
+            largest = max(self._counted, key=self._counted.__getitem__)
+            _log.warn(
+                "closing a connection with {size} bytes of requests: those of all clients exceed {limit} bytes",
+                size=self._counted[largest],
+                limit=MAX_REQUEST_MEMORY_BYTES,
+            )
+            self.forget(largest)
+            largest.abort()
+
+
+class _Backlog(NamedTuple):
+    size_bytes: int
+    stalled_checks: int  # in a row at which it had not become smaller
+
+
+class StalledOutput:
+    """Limits the responses that are kept for all clients that have stopped reading, by closing those with the most.
+
+    Clients that read do not count. A large event for a thousand watchers is in memory once, but would count a thousand
+    times. The last stalled client is never closed, because a single response may have any size.
+
+    Args:
+        clients: returns the open connections.
+
+    Attributes:
+        size_bytes: of the stalled clients, after the last check.
+    """
+
+    def __init__(self, clock: IReactorTime, clients: Callable[[], Collection[Client]]) -> None:
+        self.size_bytes = 0
+        self._clock = clock
+        self._clients = clients
+        self._backlogs: dict[Client, _Backlog] = {}
+        self._timer: IDelayedCall | None = None
+
+    def start(self) -> None:
+        """Check regularly, unless that is done already."""
+        if self._timer is None:
+            self._timer = self._clock.callLater(CHECK_INTERVAL_S, self._check)
+
+    def stop(self) -> None:
+        """Stop checking, because there are no connections."""
+        self.size_bytes = 0
+        self._backlogs = {}
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+
+    def _check(self) -> None:
+        self._timer = self._clock.callLater(CHECK_INTERVAL_S, self._check)
+        self._backlogs = {
+            client: self._backlog_of(client) for client in self._clients() if client.unread_bytes > UNCOUNTED_BYTES
+        }
+        stalled = {
+            client: backlog.size_bytes
+            for client, backlog in self._backlogs.items()
+            if backlog.stalled_checks >= STALLED_CHECKS
+        }
+        self.size_bytes = sum(stalled.values())
+        largest_first = sorted(stalled, key=stalled.__getitem__, reverse=True)
+        for client in largest_first[:-1]:
+            if self.size_bytes <= MAX_STALLED_BYTES:
+                break
+            _log.warn(
+                "closing a connection with {size} unread bytes: those of all stalled clients exceed {limit} bytes",
+                size=stalled[client],
+                limit=MAX_STALLED_BYTES,
+            )
+            self.size_bytes -= stalled[client]
+            client.abort()
+
+    def _backlog_of(self, client: Client) -> _Backlog:
+        size_bytes = client.unread_bytes
+        before = self._backlogs.get(client)
+        if before is None or size_bytes < before.size_bytes:
+            return _Backlog(size_bytes, stalled_checks=0)
+        return _Backlog(size_bytes, before.stalled_checks + 1)
