@@ -1,0 +1,53 @@
+"""The figures of the buffers in docs/limits.md are those of the code.
+
+To add a buffer, add a row to a table there, and name the constant after each figure of its limit::
+
+    | lines that wait | 32 MiB<!-- app.member.auditfile.MAX_UNWRITTEN_BYTES --> | Further ones are dropped. |
+
+For the default of a dataclass, name the class and the field.
+"""
+
+from __future__ import annotations
+
+import re
+from dataclasses import is_dataclass
+from pkgutil import resolve_name
+from typing import Final
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests import ROOT
+
+_SECTION: Final = re.compile(r"^## Queues, buffers and histories$(.*?)(?=^## |\Z)", re.DOTALL | re.MULTILINE)
+_LIMIT_CELL: Final = re.compile(r"^\|[^|]*\|([^|]*)\|", re.MULTILINE)
+_FIGURE: Final = re.compile(r"(?P<number>\d+(?:,\d{3})*)(?: (?P<unit>[KMG]iB))?(?:<!-- (?P<name>[\w.]+) -->)?")
+_UNITS: Final = {None: 1, "KiB": 1 << 10, "MiB": 1 << 20, "GiB": 1 << 30}
+
+
+def _figures() -> list[re.Match[str]]:
+    """The figures in the column "limit" of all tables. The name of the v2 API is not one."""
+    (section,) = _SECTION.findall((ROOT / "docs" / "limits.md").read_text())
+    cells = [cell.replace(" v2 ", " ") for cell in _LIMIT_CELL.findall(section)]
+    return [figure for cell in cells for figure in _FIGURE.finditer(cell)]
+
+
+def _value_of(name: str) -> object:
+    owner_name, _, attribute = name.rpartition(".")
+    owner = resolve_name(f"twistedkv.{owner_name}")
+    return getattr(owner() if is_dataclass(owner) else owner, attribute)
+
+
+class LimitsPageTests(SynchronousTestCase):
+    def test_each_figure_names_its_constant(self) -> None:
+        """Otherwise nothing would keep it true."""
+        self.assertGreater(len(_figures()), 50)
+        self.assertEqual([figure.string for figure in _figures() if not figure["name"]], [])
+
+    def test_figures_equal_their_constants(self) -> None:
+        """A limit that is changed, renamed or removed must be changed in the manual, too."""
+        wrong = []
+        for figure in _figures():
+            documented = int(figure["number"].replace(",", "")) * _UNITS[figure["unit"]]
+            if figure["name"] and documented != _value_of(figure["name"]):
+                wrong.append(f"{figure[0]} is {_value_of(figure['name'])}")
+        self.assertEqual(wrong, [])
