@@ -23,6 +23,7 @@ from twistedkv.errors import InvalidAuthTokenError, KVError, UserEmptyError
 from twistedkv.pb.methods import Access
 from twistedkv.protocols.rpc import Call, Handler, Peer, ServerMethod
 from twistedkv.protocols.tls.issued import names_its_user
+from twistedkv.server.auth.earlycalls import EarlyCalls, WhenApplied
 from twistedkv.server.auth.tokens import Tokens
 from twistedkv.server.core.reads import ReadIndexQueue
 from twistedkv.state.apply import Applier
@@ -38,13 +39,14 @@ class AccessControl:
     """Identifies callers, and refuses those without a user or without the root role where these are needed."""
 
     applier: Applier
-    when_applied: Callable[[int, Callable[[], None], Callable[[Exception], None]], None]  # see ApplyWait
+    when_applied: WhenApplied
     tokens: Tokens
     by_certificate: bool  # whether the common name of a client's certificate is its user
     call_later: Callable[..., IDelayedCall]
 
     def __post_init__(self) -> None:
         self._store = self.applier.auth
+        self.early_calls = EarlyCalls(self.applier, self.when_applied, self.call_later)
         # Recent callers, by the header with the token, or else by the connection. This avoids verifying the signature
         # of a token for each call. Entries are short-lived, because tokens expire.
         self._callers: dict[str | Peer, Caller] = {}
@@ -52,7 +54,8 @@ class AccessControl:
         self._store.on_changed.append(self._callers.clear)
 
     def stop(self) -> None:
-        """Forget all callers, and cancel the timer."""
+        """Forget all callers, and cancel the timers."""
+        self.early_calls.stop()
         if self._forgetting is not None:
             self._forgetting.cancel()
             self._forget()
@@ -102,7 +105,7 @@ class AccessControl:
             if index <= self.applier.applied_index:
                 raise
             # Another member has issued the token, and this one has not applied the login yet.
-            self.when_applied(index, partial(self._retry, access, handler, call), call.fail)
+            self.early_calls.add(call, index, partial(self._retry, access, handler, call))
             return
         if access is Access.ADMIN:
             self._store.check_admin(caller)

@@ -34,6 +34,7 @@ from zope.interface import implementer
 from twistedkv.protocols.grpc.server import GrpcServerConnection
 from twistedkv.protocols.http2.frames import PREFACE
 from twistedkv.protocols.httpserver import HTTP1Connection
+from twistedkv.protocols.memory import UNCOUNTED_BYTES, RequestMemory, StalledOutput
 from twistedkv.protocols.moves import Moves
 from twistedkv.protocols.porttimers import PortTimers
 from twistedkv.protocols.rpc import Peer
@@ -49,6 +50,7 @@ from twistedkv.reactor import Reactor
 SILENCE_TIMEOUT_S: Final = 10.0  # after accepting, or after the TLS handshake
 STOP_TIMEOUT_S: Final = 1.0  # watches end only then, and a standby waits for the end of this process
 BACKLOG: Final = 1024
+MAX_CONNECTIONS: Final = 65_536  # of one port; further ones are closed at once
 
 _log = Logger()
 
@@ -105,17 +107,22 @@ class AcceptedConnection(Protocol):
                 self._write_batch.mark(self)
             if not grpc.idle:
                 self._timers.watch_deadlines()
+                if grpc.request_bytes > UNCOUNTED_BYTES:
+                    self._port.request_memory.count(self)
             if grpc.held:
                 self.transport.pauseProducing()
                 self._timers.hold(self)
         elif self._http1 is not None:
             with self._write_batch:
                 self._http1.dataReceived(data)
+            if self._http1.request_bytes > UNCOUNTED_BYTES:
+                self._port.request_memory.count(self)
         else:
             self._open(data)
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
         self._cancel_timeout()
+        self._port.request_memory.forget(self)
         if self._grpc is not None:
             self._timers.remove(self)
             with self._write_batch:  # cancelling calls may cause output on other connections
@@ -127,6 +134,18 @@ class AcceptedConnection(Protocol):
     def is_open(self) -> bool:
         """Whether the protocol is known."""
         return self._grpc is not None or self._http1 is not None
+
+    @property
+    def request_bytes(self) -> int:
+        """See :class:`~twistedkv.protocols.memory.Client`."""
+        protocol = self._grpc or self._http1
+        return 0 if protocol is None else protocol.request_bytes
+
+    @property
+    def unread_bytes(self) -> int:
+        """See :class:`~twistedkv.protocols.memory.Client`."""
+        protocol = self._grpc or self._http1
+        return 0 if protocol is None else protocol.unread_bytes
 
     def resume(self) -> None:
         """Process the data that was held back, and resume reading unless the limit is reached again."""
@@ -283,12 +302,14 @@ class HTTPPort:
         self.write_batch = write_batch
         self._outgoing = outgoing
         self.timers = PortTimers(reactor, write_batch)
+        self.request_memory = RequestMemory()
         self._state = PortState.LISTENING
         self._handshakes = HandshakeLimiter()  # of all listeners
         self._poller = Poller(reactor, write_batch) if SUPPORTED and IReactorFDSet.providedBy(reactor) else None
         self._listeners: list[IListeningPort] = []
         self._revocations: list[RevocationWatch] = []
         self._open: dict[DirectTransport | TLSDetector, AcceptedConnection] = {}
+        self.stalled_output = StalledOutput(reactor, self._open.values)
         self._stopped: Deferred[None] = Deferred()
         self._deadline: IDelayedCall | None = None
 
@@ -344,8 +365,9 @@ class HTTPPort:
         return [each for each in (*self._open, *self._outgoing) if isinstance(each, TLSTransport)]
 
     def _accept(self, context: ServerContext | None, plaintext: bool) -> DirectTransport | TLSDetector | None:
-        if self.stopping:
+        if self.stopping or len(self._open) >= MAX_CONNECTIONS:
             return None
+        self.stalled_output.start()
         return self._build_either(context) if plaintext and context is not None else self.build(context)
 
     def build(self, context: ServerContext | None, client: Peer | None = None) -> DirectTransport:
@@ -422,6 +444,8 @@ class HTTPPort:
 
     def _closed(self, transport: DirectTransport | TLSDetector) -> None:
         self._open.pop(transport, None)
+        if not self._open:
+            self.stalled_output.stop()
         self._finish()
 
     def _finish(self) -> None:

@@ -32,6 +32,7 @@ from twisted.logger import (
 from twisted.python.logfile import LogFile
 from zope.interface import provider
 
+from twistedkv.app.process.logstream import LogStream
 from twistedkv.app.process.systemd import JOURNAL, JournalObserver
 from twistedkv.config.options import JSON, Config
 from twistedkv.config.types import Rotation
@@ -72,6 +73,7 @@ class Log:
         self._otherwise = otherwise
         self._journal = journal
         self._files: list[LogFile] = []
+        self._streams: list[LogStream] = []
         self._previous: Any = None
         # All threads log. Without the lock, one of them could write to a file that another has closed to rotate it.
         self._writing = RLock()
@@ -98,10 +100,20 @@ class Log:
             text = json_line if self._config.log_format == JSON else partial(eventAsText, includeTimestamp=False)
             return JournalObserver(lambda event: text(event).rstrip("\n"), self._observe("stderr"), self._journal)
         streams = {"default": sys.stderr, "stderr": sys.stderr, "stdout": sys.stdout}
-        file = streams[output] if output in streams else cast(TextIO, self._open(output))
+        file = self._without_blocking(streams[output]) if output in streams else cast(TextIO, self._open(output))
         if self._config.log_format == JSON:
             return FileLogObserver(file, json_line)
         return textFileLogObserver(file)
+
+    def _without_blocking(self, stream: TextIO) -> TextIO:
+        try:
+            descriptor = stream.fileno()
+        except (OSError, AttributeError):  # the program has replaced it by an object, or was started without it
+            return stream
+        if descriptor < 0:
+            return stream
+        self._streams.append(LogStream(descriptor))
+        return cast(TextIO, self._streams[-1])
 
     def _open(self, path: str) -> LogFile:
         rotation = self._config.log_rotation_config_json if self._config.enable_log_rotation else None
@@ -128,7 +140,9 @@ class Log:
         self._previous = signal.signal(signal.SIGHUP, rotate)
 
     def unwatch(self) -> None:
-        """Restore the SIGHUP handler from before :meth:`watch`."""
+        """Restore the SIGHUP handler from before :meth:`watch`, and give a slow reader a moment for the last lines."""
+        for stream in self._streams:
+            stream.drain()
         if self._previous is not None:
             signal.signal(signal.SIGHUP, self._previous)
             self._previous = None
