@@ -90,6 +90,10 @@ class AuthStore:
 
     def restore(self, other: AuthStore) -> None:
         """Take over the content of ``other``; do not use ``other`` afterwards."""
+        for name, user in self._users.items():
+            later = other.find(name)
+            if later is None or later.password != user.password:
+                self._end_logins(name)
         self.enabled, self.revision = other.enabled, other.revision
         self._users, self._roles = other._users, other._roles
         self.permissions.cache_clear()
@@ -199,16 +203,16 @@ class AuthStore:
         self._user(request.name)
         del self._users[request.name]
         self._record(Bucket.AUTH_USERS, request.name.encode(), None)
-        self._commit()
         self._end_logins(request.name)
+        self._commit()
 
     @apply.register
     def _change_password(self, request: pb.AuthUserChangePasswordRequest) -> None:
         user = self._user(request.name)
         user.password = b"" if user.options.no_password else _password_of(request)
         self._put_user(user)
-        self._commit()
         self._end_logins(request.name)
+        self._commit()
 
     @apply.register
     def _grant_role(self, request: pb.AuthUserGrantRoleRequest) -> None:
@@ -327,6 +331,7 @@ class AuthStore:
             changed()
 
     def _end_logins(self, name: str) -> None:
+        """Call this before the change is reported, because open calls then check their tokens."""
         for changed in self.on_password_changed:
             changed(name)
 

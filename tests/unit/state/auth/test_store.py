@@ -165,6 +165,16 @@ class AuthStoreTests(SynchronousTestCase):
         self.assertEqual(told, [None])
         self.assertRaises(errors.PermissionDeniedError, self.store.check_read, alice, b"a")
 
+    def test_restore_ends_logins(self) -> None:
+        """A snapshot ends the logins of the users whose password it changes, and of no others."""
+        self.with_users()
+        later = AuthStore(self.record, self.records[Bucket.AUTH], self.records[Bucket.AUTH_USERS])
+        later.apply(pb.AuthUserChangePasswordRequest(name="alice", hashedPassword="b3RoZXI="))
+        ended: list[str] = []
+        self.store.on_password_changed.append(ended.append)
+        self.store.restore(later)
+        self.assertEqual(ended, ["alice"])
+
     def test_deleted_role_is_revoked_from_users(self) -> None:
         """After a role was deleted, nobody has it, also not when it is made again."""
         self.with_users()
