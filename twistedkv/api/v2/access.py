@@ -1,7 +1,8 @@
 """Authentication and authorization of the v2 API's clients.
 
 Auth is off by default; a check then only reads one node of the tree. While it is on, each request is checked against
-this member's current state, so a revoked role takes effect with the next request.
+this member's current state, so a revoked role takes effect with the next request. A read that has to wait keeps its
+:class:`Permit`, which is checked again whenever the read is about to get data.
 
 Clients authenticate with HTTP basic authentication. If client certificates are required and a request has no
 ``Authorization`` field, the common name of the certificate is the user. All other clients have the role guest for keys,
@@ -23,13 +24,14 @@ from twisted.logger import Logger
 
 from twistedkv.api.v2.interfaces import V2Request
 from twistedkv.server.auth.passwords import Passwords
-from twistedkv.state.v2.auth import GUEST, ROOT, V2AuthError, V2User, is_enabled, stored_role, stored_user
+from twistedkv.state.v2.auth import ENABLED, GUEST, ROOT, V2AuthError, V2User, is_enabled, stored_role, stored_user
 from twistedkv.state.v2.errors import V2Error
 from twistedkv.state.v2.tree import V2Store
 
 _BASIC: Final = "basic "
 _READS: Final = frozenset(("GET", "HEAD"))
 _GUEST: Final = V2User(GUEST, roles=(GUEST,))  # all clients without credentials
+_MAX_VERDICTS: Final = 1_000
 _T = TypeVar("_T")
 
 _log = Logger()
@@ -40,6 +42,15 @@ class Credentials(NamedTuple):
 
     user: str
     password: bytes
+
+
+class Permit(NamedTuple):
+    """Who was allowed to use which key."""
+
+    key: str  # see V2AccessControl.may_use_key
+    recursive: bool = False
+    user: str | None = None  # None: a guest, or anybody while auth was off
+    password_hash: str | None = None  # that the client's password was checked against; None if it has sent none
 
 
 def basic_credentials(field: str) -> Credentials | None:
@@ -67,13 +78,17 @@ class V2AccessControl:
         self._store = store
         self._passwords = passwords
         self._by_certificate = by_certificate
+        # Thousands of watchers may get one event, so what they check is kept until the store changes.
+        self._checked_index = -1
+        self._is_enabled = False
+        self._verdicts: dict[Permit, bool] = {}
 
     def open_to_all(self) -> bool:
         """Whether all clients may use all keys at the moment. Check this for each request."""
         return not is_enabled(self._store)
 
-    async def may_use_key(self, request: V2Request, key: str, recursive: bool) -> bool:
-        """Whether the client may read ``key`` (GET and HEAD) or write it (other methods).
+    async def may_use_key(self, request: V2Request, key: str, recursive: bool) -> Permit | None:
+        """The permit for the client to read ``key`` (GET and HEAD) or to write it (other methods); None if it may not.
 
         Only to be called if :meth:`open_to_all` is false. Guests need no extra permission for recursive access.
 
@@ -82,18 +97,34 @@ class V2AccessControl:
             key: the path after ``/v2/keys``, unchanged: "" and "/" are the root, and a trailing slash is kept.
             recursive: whether the request includes all keys below ``key``.
         """
-        write = request.method not in _READS
         if request.field("authorization"):
             user = await self._named_by_password(request)
             if user is None:
-                return False
-        elif (user := self._named_by_certificate(request)) is None:
-            user, recursive = _GUEST, False
-        for role in filter(None, (self._find(stored_role, name) for name in user.roles or ())):
-            if role.allows(key, write, recursive):
-                return True
+                return None
+            permit = Permit(key, recursive, user.name, user.password)
+        else:
+            user = self._named_by_certificate(request)
+            permit = Permit(key) if user is None else Permit(key, recursive, user.name)
+        user = user or _GUEST
+        if self._allows(user, permit, write=request.method not in _READS):
+            return permit
         _log.warn("permission denied: {user} has no access to {key}", user=user.name, key=key)
-        return False
+        return None
+
+    def may_still_read(self, permit: Permit) -> bool:
+        """Whether the holder of a permit may read its key in the current state."""
+        if self._checked_index != self._store.index:
+            self._checked_index = self._store.index
+            self._verdicts.clear()
+            enabled = self._store.node(ENABLED)  # unlike is_enabled, this does not count as a read in the statistics
+            self._is_enabled = enabled is not None and enabled.value == "true"
+        if not self._is_enabled:
+            return True
+        if permit not in self._verdicts:
+            if len(self._verdicts) >= _MAX_VERDICTS:
+                self._verdicts.clear()
+            self._verdicts[permit] = self._may_read(permit)
+        return self._verdicts[permit]
 
     async def may_administer(self, request: V2Request) -> bool:
         """Whether the client may change members and other settings. Reads (GET, HEAD) are always allowed."""
@@ -112,6 +143,16 @@ class V2AccessControl:
         _log.warn("permission denied: {user} does not have the role root", user=user.name)
         return False
 
+    def _may_read(self, permit: Permit) -> bool:
+        user = _GUEST if permit.user is None else self._find(stored_user, permit.user)
+        if user is None or permit.password_hash not in (None, user.password):
+            return False
+        return self._allows(user, permit, write=False)
+
+    def _allows(self, user: V2User, permit: Permit, *, write: bool) -> bool:
+        roles = (self._find(stored_role, name) for name in user.roles or ())
+        return any(role.allows(permit.key, write, permit.recursive) for role in roles if role is not None)
+
     async def _named_by_password(self, request: V2Request) -> V2User | None:
         """The user whose name and password the request has; None if they are wrong."""
         credentials = basic_credentials(request.field("authorization"))
@@ -119,8 +160,15 @@ class V2AccessControl:
             _log.warn("authentication failed: the Authorization header is malformed or missing")
             return None
         user = self._find(stored_user, credentials.user)
-        checked = self._passwords.check(*credentials, None if user is None else user.password)
-        is_right = await checked if isinstance(checked, Deferred) else checked
+        while True:
+            checked_hash = None if user is None else user.password
+            is_right = self._passwords.check(*credentials, checked_hash)
+            if not isinstance(is_right, Deferred):
+                break
+            is_right = await is_right
+            user = self._find(stored_user, credentials.user)  # it may have lost roles, or its password, meanwhile
+            if user is None or user.password == checked_hash:
+                break
         if user is None or not is_right:
             _log.warn("authentication failed: unknown user or wrong password: {user}", user=credentials.user)
             return None

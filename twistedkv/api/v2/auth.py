@@ -86,7 +86,7 @@ class V2Auth:
             user = v2auth.stored_user(self._store.nodes, each)
             return user.shown_with(self._existing_roles(user))
 
-        return await self._slicer.run(self._list("users", v2auth.user_names(self._store.nodes), show))
+        return await self._listed(request, self._list("users", v2auth.user_names(self._store.nodes), show))
 
     async def _user(self, request: V2Request, name: str) -> Answer:
         match request.method:
@@ -123,7 +123,7 @@ class V2Auth:
         def show(each: str) -> str:
             return v2auth.stored_role(self._store.nodes, each).encoded()
 
-        return await self._slicer.run(self._list("roles", v2auth.role_names(self._store.nodes), show))
+        return await self._listed(request, self._list("roles", v2auth.role_names(self._store.nodes), show))
 
     async def _role(self, request: V2Request, name: str) -> Answer:
         match request.method:
@@ -150,6 +150,14 @@ class V2Auth:
         return self._respond((await self._store.update_role(wanted)).encoded())
 
     # --- responses ---------------------------------------------------------------------------------
+
+    async def _listed(self, request: V2Request, listing: Steps[Answer]) -> Answer:
+        """The result of ``listing``, unless the client has lost the role root between its slices."""
+        index = self._store.nodes.index
+        answer = await self._slicer.run(listing)
+        if self._store.nodes.index == index or await self._access.is_root(request):
+            return answer
+        return UNAUTHORIZED
 
     def _list(self, kind: str, names: list[str], show: Callable[[str], str]) -> Steps[Answer]:
         """All users or roles. Each is a slice, because it may have any number of roles or permissions.

@@ -10,7 +10,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import NamedTuple
 
-from twistedkv.api.v2.keys import READS, KeysEndpoint, parse, start_of_request, stored_path, value_field
+from twistedkv.api.v2.access import Permit
+from twistedkv.api.v2.keys import READS, KeysEndpoint, guest_permit, parse, start_of_request, stored_path, value_field
 from twistedkv.api.v2.parameters import KeyRequest
 from twistedkv.gocompat.forms import FORM_TYPE, FormError, plain_value
 from twistedkv.protocols.http import Outlet, Responder, field_of
@@ -25,7 +26,7 @@ def responder_for(
     """Return what answers the requests for a key with this head, whose parts are those of a ``V2Request``."""
     if method in READS:
         try:
-            return _Reads(keys, parse(method, path, query, fields, b""), others)
+            return _Reads(keys, parse(method, path, query, fields, b""), guest_permit(path), others)
         except (FormError, V2Error):
             return others
     if method == "PUT" and not query and field_of(fields, "content-type") == FORM_TYPE:
@@ -39,13 +40,14 @@ class _Reads(NamedTuple):
 
     keys: KeysEndpoint
     params: KeyRequest
+    permit: Permit
     others: Responder
 
     def serve(self, body: bytes, peer: Peer, outlet: Outlet) -> Callable[[], None] | None:
         """See :class:`~twistedkv.protocols.http.Responder`."""
         if not self.keys.access.open_to_all():
             return self.others.serve(body, peer, outlet)
-        return self.keys.carry_out(self.params, outlet.respond, outlet)
+        return self.keys.carry_out(self.params, self.permit, outlet.respond, outlet)
 
 
 class _Sets(NamedTuple):

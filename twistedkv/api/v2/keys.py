@@ -18,7 +18,7 @@ from twisted.internet.defer import CancelledError, Deferred
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from twistedkv.api.v2.access import V2AccessControl
+from twistedkv.api.v2.access import Permit, V2AccessControl
 from twistedkv.api.v2.interfaces import V2Request, json_fields, refusal
 from twistedkv.api.v2.json import KEYS_PREFIX, event_json, listing_json, without_value
 from twistedkv.api.v2.parameters import NAMES, KeyRequest, expiration_ns, parse_key_request
@@ -87,20 +87,22 @@ class KeysEndpoint:
         try:
             params = parse(*request[:5])
             if self.access.open_to_all():
-                return self.carry_out(params, respond, outlet)
+                return self.carry_out(params, guest_permit(request.path), respond, outlet)
             return self._check(params, request, respond, outlet)
         except Exception as error:
             self.fail(respond, error)
             return None
 
-    def carry_out(self, params: KeyRequest, respond: Respond, outlet: Outlet) -> Callable[[], None] | None:
+    def carry_out(
+        self, params: KeyRequest, permit: Permit, respond: Respond, outlet: Outlet
+    ) -> Callable[[], None] | None:
         """Answer a request that is allowed; see :meth:`serve`."""
         if params.method not in READS:
             self.proposer.propose_v2(self._proposal(params), _Write(self, respond, params.no_value))
         elif params.quorum and params.method == "GET":
-            self.reads.when_readable(partial(self._read_later, params, respond), partial(self.fail, respond))
+            self.reads.when_readable(partial(self._read_later, params, permit, respond), partial(self.fail, respond))
         elif params.wait:
-            return self._watch(params, respond, outlet)
+            return self._watch(params, permit, respond, outlet)
         else:
             return self._read(params, respond)
         return None
@@ -135,11 +137,11 @@ class KeysEndpoint:
         """Carry out a request if the client has the permission."""
         cancel: Callable[[], None] | None = None
 
-        def proceed(allowed: bool) -> None:
+        def proceed(permit: Permit | None) -> None:
             nonlocal cancel
-            if not allowed:
-                raise V2Error(V2Code.UNAUTHORIZED, "Insufficient credentials")
-            cancel = self.carry_out(params, respond, outlet)
+            if permit is None:
+                raise _unauthorized()
+            cancel = self.carry_out(params, permit, respond, outlet)
 
         def failed(failure: Failure) -> None:
             if failure.value is not None and not failure.check(CancelledError):
@@ -167,13 +169,17 @@ class KeysEndpoint:
             respond(answer)
         return None
 
-    def _read_later(self, params: KeyRequest, respond: Respond) -> None:
-        self._read(params, respond)  # a listing runs to its end, even if the client disconnects
+    def _read_later(self, params: KeyRequest, permit: Permit, respond: Respond) -> None:
+        if self.access.may_still_read(permit):
+            self._read(params, respond)  # a listing runs to its end, even if the client disconnects
+        else:
+            self.fail(respond, _unauthorized())
 
     def _list(self, directory: Node, params: KeyRequest, respond: Respond) -> Callable[[], None] | None:
         """Answer with a directory as it is now, although writes go on while it is encoded."""
         fields, size = self._fields(self.store.index), self.slicer.size
-        if (few := directory.list_if_tiny(params.sort, params.hidden, size)) is not None:
+        few = directory.list_if_tiny(params.sort, params.hidden, size)
+        if few is not None:
             respond(sized(200, fields, b"".join(at_once(listing_json([few], self._now_ns())))))
             return None
         listing = self.store.open_listing(directory)
@@ -189,9 +195,11 @@ class KeysEndpoint:
         encoding = self.slicer.run(listing_json(slices, self._now_ns())).addBoth(ended)
         return None if encoding.called else encoding.cancel
 
-    def _watch(self, params: KeyRequest, respond: Respond, outlet: Outlet) -> Callable[[], None] | None:
+    def _watch(self, params: KeyRequest, permit: Permit, respond: Respond, outlet: Outlet) -> Callable[[], None] | None:
         index = self.store.index
-        watch = KeyWatch(self.encode_change, self.store.hub, outlet, self._fields(index), params.stream)
+        watch = KeyWatch(
+            self.encode_change, self.store.hub, self.access, permit, outlet, self._fields(index), params.stream
+        )
         try:
             watcher = self.store.hub.watch(params.path, params.recursive, params.stream, params.since, index, watch)
         except Exception as error:
@@ -255,6 +263,11 @@ def parse(method: str, path: str, query: str, fields: tuple[tuple[str, str], ...
     return parse_key_request(method, stored_path(path), form)
 
 
+def guest_permit(path: str) -> Permit:
+    """The permit for a request with this path while auth is off. Its client counts as a guest if auth is turned on."""
+    return Permit(path[len(_PREFIX) :])
+
+
 def stored_path(path: str) -> str:
     """The path in the v2 store of the key that a request with this path is for."""
     return KEYS_PREFIX + path[len(_PREFIX) :].rstrip("/")
@@ -268,6 +281,10 @@ def start_of_request(method: str, path: str) -> bytes:
 def value_field(value: bytes) -> bytes:
     """The next field: the value of a key, in UTF-8."""
     return prefixed(_VAL, value)
+
+
+def _unauthorized() -> V2Error:
+    return V2Error(V2Code.UNAUTHORIZED, "Insufficient credentials")
 
 
 def _encoded(text: str) -> bytes:

@@ -3,14 +3,15 @@
 While a client does not read its stream, no events are kept for it, because they may be large. When it reads again, it
 gets them from the hub's history, like a stream that starts in the past.
 
-Difference from etcd 3.5: if the history has lost events that a stream still has to send, the stream ends, while etcd's
-stays open without further events.
+Differences from etcd 3.5: if the history has lost events that a stream still has to send, the stream ends, while etcd's
+stays open without further events. And a watch whose client may no longer read the key ends instead of getting an event.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
 
+from twistedkv.api.v2.access import Permit, V2AccessControl
 from twistedkv.protocols.http import Fields, Outlet
 from twistedkv.state.v2.events import V2Event
 from twistedkv.state.v2.watch import V2Hub, V2Watcher
@@ -22,18 +23,28 @@ class KeyWatch:
     Args:
         encode: encodes an event for the client.
         hub: where this is registered.
+        access, permit: are checked before each event.
         outlet: for the response.
         fields: the response's header fields, which are sent before the first event.
         stream: whether to continue after the first event.
     """
 
-    __slots__ = ("_encode", "_fields", "_hub", "_outlet", "_since", "_stream", "_watcher")
+    __slots__ = ("_access", "_encode", "_fields", "_hub", "_outlet", "_permit", "_since", "_stream", "_watcher")
 
     def __init__(
-        self, encode: Callable[[V2Event], bytes], hub: V2Hub, outlet: Outlet, fields: Fields, stream: bool
+        self,
+        encode: Callable[[V2Event], bytes],
+        hub: V2Hub,
+        access: V2AccessControl,
+        permit: Permit,
+        outlet: Outlet,
+        fields: Fields,
+        stream: bool,
     ) -> None:
         self._encode = encode
         self._hub = hub
+        self._access = access
+        self._permit = permit
         self._outlet: Outlet | None = outlet  # None after the end
         self._fields: Fields | None = fields  # None after they were sent
         self._stream = stream
@@ -58,6 +69,9 @@ class KeyWatch:
         outlet = self._outlet
         if outlet is None:
             return
+        if not self._access.may_still_read(self._permit):
+            self.lost()
+            return
         if self._stream and not outlet.writable:
             if not self._since:
                 self._since = event.index
@@ -72,7 +86,7 @@ class KeyWatch:
             outlet.end()
 
     def lost(self) -> None:
-        """End the response, because the history has lost events."""
+        """End the response without an event, because the client cannot have it. Clients then ask again."""
         outlet = self._outlet
         self.cancel()
         if outlet is not None:

@@ -88,7 +88,7 @@ class GateTests(SynchronousTestCase):
 
     def may(self, method: str, key: str, field: str = "", *, recursive: bool = False, cn: str | None = None) -> bool:
         """Whether a client may."""
-        return self.answer(self.gate.may_use_key(request(method, field, cn), key, recursive))
+        return self.answer(self.gate.may_use_key(request(method, field, cn), key, recursive)) is not None
 
     def test_everybody_while_it_is_off(self) -> None:
         """While authentication is disabled, all clients may do everything, and no password is checked."""
@@ -233,8 +233,22 @@ class GateTests(SynchronousTestCase):
         self.failureResultOf(lost, CancelledError)
         self.threads.release()
         self.assertTrue(self.successResultOf(verdict))
-        self.assertIs(self.answer(self.gate.may_use_key(request("GET", basic("bob", "bob")), "/r", False)), True)
-        self.assertIs(self.answer(self.gate.may_use_key(request("GET", basic("bob", "bob")), "/x", False)), False)
+        self.assertTrue(self.may("GET", "/r", basic("bob", "bob")))
+        self.assertFalse(self.may("GET", "/x", basic("bob", "bob")))
+
+    def test_a_change_during_the_check_of_a_password(self) -> None:
+        """The roles and the password count as they are when the thread has finished."""
+        for change in (
+            lambda: self.user("bob"),
+            lambda: self.store.delete("/2/users/bob"),
+            lambda: self.put("/2/users/bob", V2User("bob", _HASHES["root"], ("root",)).encoded()),
+        ):
+            self.setUp()
+            self.threads.held = []
+            verdict = Deferred.fromCoroutine(self.gate.may_use_key(request("GET", basic("bob", "bob")), "/r", False))
+            change()
+            self.threads.release()
+            self.assertIsNone(self.successResultOf(verdict))
 
     def test_names_that_nobody_has_take_their_time(self) -> None:
         """A hash is also computed for unknown users, so that the response time does not reveal them."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from base64 import b64encode
 from typing import Any
 
 from twisted.internet.defer import Deferred
@@ -12,13 +13,14 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.support.httpfakes import PEER, InstantLog, RecordingOutlet
 from tests.support.membercase import started
 from tests.support.services import ME, ServingMember
-from twistedkv.api.v2.access import V2AccessControl
+from twistedkv.api.v2.access import Permit, V2AccessControl
 from twistedkv.api.v2.interfaces import V2Request
 from twistedkv.api.v2.parameters import expiration_ns
 from twistedkv.api.v2.site import V2Site
 from twistedkv.gocompat.forms import FORM_TYPE
 from twistedkv.protocols.http import NO_FIELDS, Answer
 from twistedkv.state.cluster.members import MemberInfo
+from twistedkv.state.v2.auth import V2Permissions, V2Role, V2User
 from twistedkv.state.v2.watch import CAPACITY
 
 NOW_S = 1_795_634_000.5
@@ -38,9 +40,10 @@ class Judge:
         self.looks += 1
         return self.open
 
-    async def may_use_key(self, request: V2Request, key: str, recursive: bool) -> bool:
+    async def may_use_key(self, request: V2Request, key: str, recursive: bool) -> Permit | None:
         self.asked.append((request.method, key, recursive))
-        return await self.verdict if isinstance(self.verdict, Deferred) else self.verdict
+        is_allowed = await self.verdict if isinstance(self.verdict, Deferred) else self.verdict
+        return Permit(key) if is_allowed else None
 
 
 class KeysCase(SynchronousTestCase):
@@ -423,6 +426,63 @@ class WatchTests(KeysCase):
             self.answer("PUT", "/foo", body)
             self.assertEqual(len({id(outlet.pieces[0]) for outlet in outlets}), 1)
             self.assertEqual(self.member.applier.v2.hub.history.events[-1].encoded is not None, is_kept)
+
+
+class RevocationTests(KeysCase):
+    """Reads that wait while the user ann, who may read everything, loses that right."""
+
+    members = (started(ME), started(2))
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.store = self.member.applier.v2
+        self.answer("PUT", "/a", "value=old")
+        self.put("/2/roles/guest", V2Role("guest", V2Permissions(("/public",), ())).encoded())
+        self.put("/2/roles/reader", V2Role("reader", V2Permissions(("/*",), ())).encoded())
+        self.put_ann("pw", "reader")
+
+    def put(self, path: str, value: str) -> None:
+        self.store.set(path, False, value)
+
+    def put_ann(self, password: str, *roles: str) -> None:
+        password_hash = self.successResultOf(self.member.passwords.hashed(password.encode()))
+        self.put("/2/users/ann", V2User("ann", password_hash, roles).encoded())
+
+    def get(self, path: str, query: str) -> RecordingOutlet:
+        outlet, fields = RecordingOutlet(), (("authorization", "Basic " + b64encode(b"ann:pw").decode()),)
+        self.site.find("GET", "/v2/keys" + path, query, fields).serve(b"", PEER, outlet)
+        self.member.turn()
+        return outlet
+
+    def test_nothing_is_read_afterwards(self) -> None:
+        """Long polls and streams end, also one that is behind, and a read that waits for the quorum is refused."""
+        for revoke in (
+            lambda: self.store.delete("/2/users/ann"),
+            lambda: self.put_ann("other", "reader"),
+            lambda: self.store.delete("/2/roles/reader"),
+        ):
+            self.setUp()
+            self.put("/2/enabled", "true")
+            stream, behind = (self.get("/a", "wait=true&stream=true") for _ in range(2))
+            behind.writable = False
+            self.put("/1/a", "allowed")
+            self.assertIn(b"allowed", stream.pieces.pop())
+            poll = self.get("/a", "wait=true")
+            self.member.peers.silent = True
+            quorum = self.get("/a", "quorum=true")
+            revoke()
+            self.put("/1/a", "secret")
+            self.member.confirm()
+            self.assertEqual([(each.pieces, each.ended) for each in (stream, behind, poll)], [([], True)] * 3)
+            self.assertEqual((quorum.answers[0].status, self.store.hub.count), (401, 0))
+
+    def test_auth_is_turned_on(self) -> None:
+        """Clients that began to wait before count as guests."""
+        private, public = self.get("/a", "wait=true"), self.get("/public", "wait=true")
+        self.put("/2/enabled", "true")
+        self.put("/1/a", "secret")
+        self.put("/1/public", "news")
+        self.assertEqual((private.pieces, private.ended, len(public.pieces)), ([], True, 1))
 
 
 class PermissionTests(KeysCase):
