@@ -42,21 +42,35 @@ def drained(items: list[T]) -> Iterator[T]:
 def sort_in_slices(items: Iterable[T], size: int, key: Callable[[T], Any]) -> Steps[Iterator[T]]:
     """A stable sort. The result merges sorted runs while it is read, so read it in slices, too."""
     rest, runs = iter(items), []
-    while len(run := sorted(islice(rest, size), key=key)) == size:
+    while True:
+        run = sorted(islice(rest, size), key=key)
+        if len(run) < size:
+            break
         runs.append(drained(run))
         yield
     return merge(*runs, run, key=key) if runs else iter(run)
 
 
 def asking(steps: Steps[T], ask: Callable[[Any], Steps[Any]]) -> Steps[T]:
-    """Run ``steps``, and send them the result of ``ask`` for each thing that they wait for."""
+    """Run ``steps``, and send them the result of ``ask`` for each thing that they wait for.
+
+    An error of ``ask`` is raised inside ``steps``, where they wait.
+    """
     answer = None
+    failure: Exception | None = None
     while True:
         try:
-            question = steps.send(answer)
+            question = steps.send(answer) if failure is None else steps.throw(failure)
         except StopIteration as end:
             return end.value  # type: ignore[no-any-return]
-        answer = (yield) if question is None else (yield from ask(question))
+        answer = failure = None
+        if question is None:
+            yield
+            continue
+        try:
+            answer = yield from ask(question)
+        except Exception as error:
+            failure = error
 
 
 def at_once(steps: Steps[T]) -> T:

@@ -122,7 +122,10 @@ class Slicer:
             if not work.is_cancelled:
                 outcome.errback()
         else:
-            if awaited is None:
+            if work.is_cancelled:  # by this step; what it has reserved must not wait for the garbage collector
+                work.awaited = None if awaited is None else awaited.addErrback(lambda _: None)
+                self._cancel(work)
+            elif awaited is None:
                 self._resume(None, work)
             else:
                 work.awaited = awaited

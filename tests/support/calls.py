@@ -65,6 +65,25 @@ class RecordedCall(Call):
         self.on_writable()
 
 
+class SlowCall(RecordedCall):
+    """A client that reads only as much as the test takes from ``unread_bytes``."""
+
+    unread_bytes = 0
+
+    @property
+    def unsent_bytes(self) -> int:
+        return self.unread_bytes
+
+    def reply(self, message: bytes) -> None:
+        super().reply(message)
+        self.unread_bytes += len(message)
+
+    def abandon(self) -> None:
+        self.unread_bytes = 0
+        self.sent.clear()
+        super().abandon()
+
+
 class NarrowCall(RecordedCall):
     """A client that accepts one message at a time."""
 

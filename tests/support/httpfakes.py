@@ -143,6 +143,7 @@ class RecordingOutlet:
         self.ended = False
         self.aborted = False
         self.writable = True
+        self.unsent_bytes = 0
         self.on_writable: Callable[[], None] | None = None
 
     def respond(self, answer: Answer) -> None:

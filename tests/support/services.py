@@ -16,7 +16,7 @@ from tests.support.membercase import PlayedPeers, started
 from tests.support.station import Station
 from twistedkv.api.access import AccessControl
 from twistedkv.api.interceptor import Interceptor
-from twistedkv.api.services.builder import OnDenied, all_methods, key_methods, response_headers
+from twistedkv.api.services.builder import OnDenied, all_methods, key_methods, reader_of, response_headers
 from twistedkv.api.services.history import FindAuthors
 from twistedkv.api.services.rangestream import RangeStreamService
 from twistedkv.api.v2.site import OnAnswered, V2Site, v2_site
@@ -54,11 +54,11 @@ def methods_for_keys(member: Member) -> list[ServerMethod]:
 
     range_stream = RangeStreamService(
         applier=member.state.applier,
-        database=member.state.database,
         headers=response_headers(member),
         reactor=member.reactor,
+        reader=reader_of(member, identify),
         reads=member.requests.reads,
-        slicer=member.host.slicer,
+        view_sizes=member.requests.read_memory.views,
         part_bytes=PART_BYTES,
     )
     return [*key_methods(member, identify, 128), *range_stream.methods()]

@@ -40,6 +40,7 @@ class StreamCall:
         self.most_unread = 1 << 30  # the stream is not writable with more
         self.unread: list[bytes] = []
         self.sends = 0
+        self.done = False
 
     @property
     def writable(self) -> bool:

@@ -5,7 +5,8 @@ A client is identified by the token in its metadata. Without one, the common nam
 its gateway connects to the server with a certificate of its own. Ours calls the services directly, so the certificate
 is always the client's.
 
-Permissions for keys are checked where the keys are read, and for writes when the log entry is applied.
+Permissions for keys are checked where the keys are read (:mod:`twistedkv.api.services.reader`), and for writes when the
+log entry is applied. Calls that stay open are checked again when users or roles change: :mod:`twistedkv.api.opencalls`.
 
 Source: etcd ``server/auth/store.go`` (AuthInfoFromCtx) and ``server/etcdserver/v3_server.go``.
 """
@@ -15,7 +16,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
-from typing import Final
+from typing import Final, NamedTuple
 
 from twisted.internet.interfaces import IDelayedCall
 
@@ -31,6 +32,15 @@ from twistedkv.state.auth.caller import NOBODY, Caller, identified
 Identify = Callable[[Call], Caller]
 
 REMEMBERED_S: Final = 0.1  # how long callers are remembered
+LOGIN_WAIT_S = 10.0  # for this member to apply the login that a token refers to
+
+
+class _EarlyCall(NamedTuple):
+    """A call whose token may be from a login that this member has not applied yet."""
+
+    handler: Handler
+    login_index: int  # in the log
+    timer: IDelayedCall
 
 
 @dataclass(kw_only=True, eq=False)
@@ -49,10 +59,15 @@ class AccessControl:
         # of a token for each call. Entries are short-lived, because tokens expire.
         self._callers: dict[str | Peer, Caller] = {}
         self._forgetting: IDelayedCall | None = None  # runs while there are any
+        self._early: dict[Call, _EarlyCall] = {}
+        self._awaits_entry = False
         self._store.on_changed.append(self._callers.clear)
 
     def stop(self) -> None:
-        """Forget all callers, and cancel the timer."""
+        """Forget all callers, and cancel the timers."""
+        while self._early:
+            _, early = self._early.popitem()
+            early.timer.cancel()
         if self._forgetting is not None:
             self._forgetting.cancel()
             self._forget()
@@ -73,13 +88,13 @@ class AccessControl:
         if access is Access.OPEN:
             return handler
         if access is Access.ADMIN:
-            return partial(self._admit, access, handler)
+            return partial(self._admit_and_handle, handler)
         callers = self._callers
 
         def checked(call: Call) -> None:
             caller = callers.get(call.head.credentials or call.peer)
             if caller is None:
-                self._admit(access, handler, call)
+                self._admit_and_handle(handler, call)
             else:
                 call.caller = caller
                 handler(call)
@@ -94,28 +109,53 @@ class AccessControl:
         """
         return self._caller(call) if self._store.enabled else NOBODY
 
-    def _admit(self, access: Access, handler: Handler, call: Call) -> None:
+    def admit(self, call: Call) -> None:
+        """Set the caller of ``call``. Raises a KVError unless it has the user or the role that the method needs."""
+        access = call.method.access
+        call.caller = self._caller(call)
+        if access is Access.ADMIN:
+            self._store.check_admin(call.caller)
+        elif not call.caller.user and access is not Access.OPTIONAL:
+            raise UserEmptyError
+
+    def _admit_and_handle(self, handler: Handler, call: Call) -> None:
         try:
-            caller = call.caller = self._caller(call)
+            self.admit(call)
         except InvalidAuthTokenError:
             index = _index_of(token_of(call))
             if index <= self.applier.applied_index:
                 raise
             # Another member has issued the token, and this one has not applied the login yet.
-            self.when_applied(index, partial(self._retry, access, handler, call))
+            timer = self.call_later(LOGIN_WAIT_S, self._give_up, call)
+            self._early[call] = _EarlyCall(handler, index, timer)
+            self._await_next_entry()
             return
-        if access is Access.ADMIN:
-            self._store.check_admin(caller)
-        elif not caller.user and access is not Access.OPTIONAL:
-            raise UserEmptyError
         handler(call)
 
-    def _retry(self, access: Access, handler: Handler, call: Call) -> None:
-        if not call.done:
+    def _await_next_entry(self) -> None:
+        """Not the entry that a call waits for: the client chooses its index, so it may never come."""
+        if self._early and not self._awaits_entry:
+            self._awaits_entry = True
+            self.when_applied(self.applier.applied_index + 1, self._retry_early_calls)
+
+    def _retry_early_calls(self) -> None:
+        self._awaits_entry = False
+        due = [call for call, early in self._early.items() if early.login_index <= self.applier.applied_index]
+        for call in due:
+            early = self._early.pop(call, None)
+            if early is None:  # an earlier handler has led here again
+                continue
+            early.timer.cancel()
             try:
-                self._admit(access, handler, call)
+                if not call.done:
+                    self._admit_and_handle(early.handler, call)
             except Exception as error:
                 call.fail(error)
+        self._await_next_entry()
+
+    def _give_up(self, call: Call) -> None:
+        del self._early[call]
+        call.fail(InvalidAuthTokenError())
 
     def _caller(self, call: Call) -> Caller:
         token = token_of(call)

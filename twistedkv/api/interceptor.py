@@ -19,6 +19,7 @@ from weakref import WeakSet
 from twisted.internet.interfaces import IDelayedCall
 
 from twistedkv.api.access import AccessControl
+from twistedkv.api.opencalls import OpenCalls
 from twistedkv.errors import Code, NoLeaderError, NotForLearnerError, RPCError
 from twistedkv.pb.methods import RANGE, SNAPSHOT, STATUS, Kind
 from twistedkv.pb.rpc_pb2 import RangeRequest
@@ -47,12 +48,13 @@ class Interceptor:
         self._streams: WeakSet[Call] = WeakSet()  # those that require a leader; may include finished ones
         self._leaderless: IDelayedCall | None = None  # runs while there is no leader
         self._is_learner = False  # when the checks were last set
+        self._open_calls = OpenCalls(self.access, self.log_failure)
 
     def start(self) -> None:
         """Start checking. Must be called before the first call arrives."""
         self.table.set_leader_check(self._with_leader)
         self.member.leader_changes.append(self.update)
-        self.access.changes.append(self._set_checks)
+        self.access.changes.append(self._auth_changed)
         self._set_checks()
         self.update()
 
@@ -60,7 +62,7 @@ class Interceptor:
         """Cancel the timer and ignore later changes of the leader."""
         if self.update in self.member.leader_changes:
             self.member.leader_changes.remove(self.update)
-            self.access.changes.remove(self._set_checks)
+            self.access.changes.remove(self._auth_changed)
         self._wait_for_leader(False)
         self.access.stop()
 
@@ -70,12 +72,17 @@ class Interceptor:
             self._set_checks()
         self._wait_for_leader(not self.member.has_usable_leader)
 
+    def _auth_changed(self) -> None:
+        self._set_checks()
+        self._open_calls.check_all()
+
     def _set_checks(self) -> None:
-        """Set the checks that are needed now. A voter without authentication has none, so its calls cost no more."""
+        """Set the checks that are needed now. On a voter without authentication, requests for keys have none."""
         self._is_learner = self.member.is_plain_learner
         checks: list[Check] = [self._check_learner] if self._is_learner else []
         if self.access.enabled:
             checks.append(self.access.check)
+        checks.append(self._open_calls.track)  # always, because authentication may be enabled during a call
         self.table.set_checks(checks)
 
     # --- calls -------------------------------------------------------------------------------------

@@ -120,6 +120,10 @@ class Outlet(Protocol):
     def writable(self) -> bool:
         """False while earlier pieces are still queued."""
 
+    @property
+    def unsent_bytes(self) -> int:
+        """How much output waits for the client to read it."""
+
     def respond(self, answer: Answer) -> None:
         """Send a complete response."""
 
@@ -136,7 +140,7 @@ class Outlet(Protocol):
         """End the response after the last piece."""
 
     def abort(self) -> None:
-        """Cut off a response in pieces, so that the client knows that it is not complete."""
+        """Cut off a response that is not sent yet, so that the client knows that it is not complete."""
 
 
 class Responder(Protocol):

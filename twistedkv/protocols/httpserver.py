@@ -178,6 +178,11 @@ class HTTP1Connection(Protocol):
         """Whether a stream may send more; false while the client reads too slowly."""
         return not self._blocked and self._out_bytes < MAX_UNSENT_BYTES
 
+    @property
+    def unsent_bytes(self) -> int:
+        """How much output waits for the client to read it."""
+        return self._out_bytes if self._out else 0
+
     # --- called by the transport -------------------------------------------------------------------------------------
 
     def connectionMade(self) -> None:

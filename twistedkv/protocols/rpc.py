@@ -11,8 +11,9 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, fields
 from typing import Any, Final, NamedTuple, Protocol
 
-from twistedkv.errors import KVError
+from twistedkv.errors import Code, KVError, RPCError
 from twistedkv.pb.methods import Method
+from twistedkv.pb.rpc_pb2 import RangeRequest
 from twistedkv.state.auth.caller import NOBODY, Caller
 
 _REQUIRE_LEADER: Final = ("hasleader", "true")  # metadata; etcd api/v3rpc/rpctypes/metadatafields.go
@@ -33,7 +34,7 @@ class Head(NamedTuple):
 
 
 class Peer(NamedTuple):
-    """The other end of a connection."""
+    """The other end of a connection. All calls of a connection share one object."""
 
     host: str
     port: int
@@ -61,6 +62,8 @@ class Call:
     peer: Peer
     message: bytes = b""
     caller: Caller = field(default=NOBODY, init=False)  # set before the handler is called if authentication is enabled
+    # What the caller must be allowed to read for as long as the call is open; see twistedkv.api.opencalls.
+    key_ranges: Sequence[RangeRequest] | None = field(default=None, init=False)
     done: bool = field(default=False, init=False)
     on_message: Callable[[bytes], None] | None = field(default=None, init=False)  # gets each message of a client stream
     on_half_close: Callable[[], None] | None = field(default=None, init=False)  # the client will send no more
@@ -77,9 +80,14 @@ class Call:
         raise NotImplementedError
 
     @property
-    def is_congested(self) -> bool:
-        """Whether so many responses to other calls wait to be sent that no large one should be built now."""
-        return False
+    def unsent_bytes(self) -> int:
+        """How much of this call's responses the transport still holds, also after the call has ended."""
+        return 0
+
+    @property
+    def waits_for_client(self) -> bool:
+        """Whether :attr:`unsent_bytes` depends only on the client, and not on work that the transport has to do."""
+        return True
 
     def reply(self, message: bytes) -> None:
         """End a unary call or client stream with one message and status OK."""
@@ -117,6 +125,10 @@ class Call:
         """End the call with ``error`` from outside its handler, and notify the handler by ``on_cancel``."""
         if not self.done:
             self.cancel_after(self.fail, error)
+
+    def abandon(self) -> None:
+        """Discard what the client has not read, and interrupt the call. The client may then make the call again."""
+        self.interrupt(RPCError(Code.UNAVAILABLE, "twistedkv: the client reads its responses too slowly"))
 
     def cancel_after(self, end: Callable[..., None], *arguments: object) -> None:
         """Call ``end``, which ends the call, and then ``on_cancel``. That may wake the handler by ``on_writable``."""

@@ -30,6 +30,7 @@ from twistedkv.server.core.lifecycle import Lifecycle
 from twistedkv.server.core.proposals import Proposals, Proposer
 from twistedkv.server.core.raftdriver import RaftDriver
 from twistedkv.server.core.reactions import Reactions
+from twistedkv.server.core.readmemory import ReadMemory
 from twistedkv.server.core.reads import ReadIndexQueue
 from twistedkv.server.core.replication import Replication
 from twistedkv.server.ids import RequestIds, owner_records
@@ -176,6 +177,7 @@ def build_member(
         requests.leases.stop,
         requests.hub.stop,
         host.slicer.stop,
+        requests.read_memory.stop,
     ]
     life.at_halt.append(state.database.abandon)
     return Member(host, life, state, wal, cluster, requests, reactions, raft_driver, installer)
@@ -354,4 +356,5 @@ def _build_requests(host: Host, life: Lifecycle, state: MemberState, wal: Member
         clock=reactor,
     )
     reads = ReadIndexQueue(reactor, timeout_s, ids.next, life, wal.writer.ownership)
-    return Requests(ids, timeout_s, waiting, proposals, proposer, reads, ApplyWait(applier), hub, leases, quota)
+    memory = ReadMemory(reactor)
+    return Requests(ids, timeout_s, waiting, proposals, proposer, reads, ApplyWait(applier), hub, leases, quota, memory)

@@ -15,6 +15,7 @@ from twistedkv.protocols.sockets.writebatch import WriteBatch
 from twistedkv.raft.node import RaftNode
 from twistedkv.server.core.leaseclock import LeaseClock
 from twistedkv.server.core.proposals import Proposals, Proposer
+from twistedkv.server.core.readmemory import ReadMemory
 from twistedkv.server.core.reads import ReadIndexQueue
 from twistedkv.server.core.replication import Replication
 from twistedkv.server.ids import RequestIds
@@ -99,3 +100,4 @@ class Requests:
     hub: WatchHub
     leases: LeaseClock
     quota: Quota
+    read_memory: ReadMemory

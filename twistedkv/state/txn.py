@@ -9,7 +9,7 @@ from __future__ import annotations
 import operator
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from itertools import compress, repeat
+from itertools import chain, compress, repeat
 from typing import Any, Final
 
 from twistedkv.errors import CompactedError, FutureRevisionError, KeyNotFoundError, TooManyOpsError
@@ -36,6 +36,7 @@ from twistedkv.storage.mvcc.ranges import FIELDS, column_of, has_filter
 from twistedkv.storage.mvcc.store import FEW_KEYS, Store
 
 MAX_DELETED = SUB_MASK // 2  # per transaction; leaves the other half of the sub revisions for its puts
+_QUICK_KEYS: Final = 8
 
 _TARGETS: Final[dict[int, str]] = {  # the field to compare, which has the same name in Compare and KeyValue
     Compare.VERSION: "version",
@@ -77,6 +78,32 @@ class Executor:
     def range(self, request: RangeRequest) -> ApplyResult:
         """Execute a range outside a transaction."""
         return ApplyResult(self.store.revision, self._range(request))
+
+    def get(self, request: RangeRequest) -> bytes | None:
+        """Execute a range of one key if that takes a single step; otherwise do nothing, and return None."""
+        if not _is_one_pair(request):
+            return None
+        pair = self.store.index.get(request.key)
+        if pair is None:
+            body = b""
+        elif type(pair) is bytes and len(pair) < SMALL_BYTES:
+            body = one_pair_body(pair)
+        else:
+            return None
+        self.counts.ranges += 1
+        return body
+
+    def is_quick(self, ranges: Sequence[RangeRequest]) -> bool:
+        """Whether these ranges are a few single keys at the current revision, whose pairs are small and in memory."""
+        if len(ranges) > _QUICK_KEYS:
+            return False
+        for each in ranges:
+            if each.range_end or each.revision:
+                return False
+            pair = self.store.index.get(each.key)
+            if pair is not None and (type(pair) is not bytes or len(pair) >= SMALL_BYTES):
+                return False
+        return True
 
     def put(self, request: PutRequest) -> ApplyResult | Steps[ApplyResult]:
         """Execute a put outside a transaction."""
@@ -138,7 +165,12 @@ class Executor:
 
     def read_txn(self, txn: Transaction) -> Steps[ApplyResult]:
         """Execute a transaction without writes, as of its first step. Writes may run between its steps."""
-        executor = self if _compares_at_once(txn) else Executor(self.store.frozen(), self.lessor, self.counts)
+        if _compares_at_once(txn):
+            return self.txn(txn)
+        return self._frozen_txn(txn)
+
+    def _frozen_txn(self, txn: Transaction) -> Steps[ApplyResult]:
+        executor = Executor(self.store.frozen(ranges_read(txn)), self.lessor, self.counts)
         return (yield from executor.txn(txn))
 
     # --- preparing ---------------------------------------------------------------------------------
@@ -202,8 +234,8 @@ class Executor:
                     if self.store.index.get(operation.key) is None or deleted.covers(operation.key, b""):
                         raise KeyNotFoundError
                     keeping.append(operation)
-                if lease := operation.lease:
-                    self.lessor.check(lease)
+                if operation.lease:
+                    self.lessor.check(operation.lease)
         for operation in operations if has_revision else ():
             if type(operation) is RangeRequest:
                 revision = operation.revision
@@ -271,16 +303,17 @@ class Executor:
         return delete_body(self.store.delete(request.key, request.range_end), request.prev_kv, self.store.slice)
 
     def _range(self, request: RangeRequest) -> Body:
+        body = self.get(request)
+        if body is not None:
+            return body
         store = self.store
-        if request.range_end or request.revision or request.keys_only or request.count_only or has_filter(request):
-            selecting = store.range(request)
-            self.counts.ranges += 1
-            return range_body(selecting, request.keys_only, store.slice)
-        pair = store.index.get(request.key)
+        pair = store.index.get(request.key) if _is_one_pair(request) else None
+        if pair is None:
+            steps = range_body(store.range(request), request.keys_only, store.slice)
+        else:
+            steps = self._large_pair(request.key, pair)
         self.counts.ranges += 1
-        if type(pair) is bytes and len(pair) < SMALL_BYTES:
-            return one_pair_body(pair)
-        return b"" if pair is None else self._large_pair(request.key, pair)
+        return steps
 
     def _large_pair(self, key: bytes, pair: bytes | Evicted) -> Steps[list[bytes]]:
         """The response for a single key. If its value was evicted it is cached again, as it may be read often."""
@@ -311,6 +344,25 @@ class Executor:
                     continue
             responses.append(txn_response(tag, revision_header(store.revision + store.changed), body))
         return txn_body(succeeded, responses)
+
+
+def ranges_read(txn: Transaction) -> list[RangeRequest]:
+    """All that a transaction may read: the ranges of its compares and of both branches, at any depth."""
+    ranges = [
+        RangeRequest(key=each.key, range_end=each.range_end, keys_only=each.target != Compare.VALUE)
+        for each in txn.compares
+    ]
+    for operation in chain(txn.success, txn.failure):
+        if type(operation) is RangeRequest:
+            ranges.append(operation)
+        elif type(operation) is Transaction:
+            ranges += ranges_read(operation)
+    return ranges
+
+
+def _is_one_pair(request: RangeRequest) -> bool:
+    """Whether a request asks for nothing but the current pair of one key."""
+    return not (request.range_end or request.revision or request.keys_only or request.count_only or has_filter(request))
 
 
 def _holds(compare: Compare, number: Callable[[bytes, int], int]) -> bool:

@@ -6,7 +6,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.calls import RecordedCall
 from tests.support.services import ServingMember
-from twistedkv.api.access import REMEMBERED_S
+from twistedkv.api.access import LOGIN_WAIT_S, REMEMBERED_S
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.methods import Access, Method
 from twistedkv.pb.raft_internal_pb2 import InternalAuthenticateRequest
@@ -114,6 +114,16 @@ class AccessControlTests(SynchronousTestCase):
         self.assertEqual((call.done, self.handled), (False, []))
         self.assertEqual(self.log_in("ann"), f"abc.{index}")
         self.assertEqual(self.handled, [call])
+
+    def test_a_token_of_a_login_that_never_comes(self) -> None:
+        """Its calls are refused after a while, and nothing is kept for each of them."""
+        self.enable()
+        calls = [self.begin(Access.KEYS, {"token": "abc.999999"}) for _ in range(3)]
+        self.member.answer("Put", pb.PutRequest(key=b"k"), "root")
+        self.assertEqual([call.done for call in calls], [False] * 3)
+        self.assertEqual(len(self.member.member.requests.apply_wait), 1)
+        self.member.clock.advance(LOGIN_WAIT_S)
+        self.assertEqual([str(call.error) for call in calls], [INVALID] * 3)
 
     def test_token_is_still_unknown_after_the_wait(self) -> None:
         """If the token is still unknown, the call is refused."""

@@ -207,6 +207,7 @@ class LeaseTests(SlicedCase):
             leader.answer("Put", pb.PutRequest(key=key, lease=1))
         self.member.follow(2)
         self.member.peers.sites[2] = peer_site(leader.member, leader.reconfiguration).answer
+        self.member.confirm()
         self.assertEqual(sorted(self.answer(self.time_to_live(), 8).keys), keys)
         self.assertIsInstance(self.answer(self.time_to_live("all")), PermissionDeniedError)
 

@@ -51,7 +51,7 @@ from twistedkv.state.operations import (
     txn_cost,
 )
 from twistedkv.state.responses import SMALL_BYTES
-from twistedkv.state.txn import Executor
+from twistedkv.state.txn import Executor, ranges_read
 from twistedkv.storage.backend import pack
 from twistedkv.storage.mvcc.index import KeyIndex
 from twistedkv.storage.mvcc.store import Store
@@ -472,6 +472,34 @@ class SliceTests(SynchronousTestCase):
         revision, body = answered(steps, self.store, self.world.backend)
         found = TxnResponse.FromString(body).responses[0].response_txn.responses[0].response_range
         self.assertEqual((revision, found.kvs[0].value), (11, b"v"))
+
+    def test_simple_compares_take_one_step(self) -> None:
+        """A transaction without writes then needs no frozen store."""
+        self.patch(Store, "frozen", None)
+        request = Transaction.of(TxnRequest(compare=[Compare(key=b"9", version=1)]))
+        _, body = answered(self.executor.read_txn(request), self.store, self.world.backend)
+        self.assertTrue(TxnResponse.FromString(body).succeeded)
+
+    def test_the_ranges_that_a_transaction_reads(self) -> None:
+        """They include its compares, both branches and inner transactions, but not what it writes."""
+        inner = TxnRequest(compare=[Compare(key=b"1", range_end=b"2")], success=[get(b"3")], failure=[get(b"4")])
+        ranges = ranges_read(txn(put(b"0"), RequestOp(request_txn=inner)))
+        self.assertEqual([(each.key, each.range_end) for each in ranges], [(b"1", b"2"), (b"3", b""), (b"4", b"")])
+
+    def test_quick_reads(self) -> None:
+        """Only a few single keys are quick, at the current revision, and if their values are small."""
+        self.store.index.limit_bytes = 1 << 20
+        self.world.send(PutRequest(key=b"small"))
+        self.world.send(PutRequest(key=b"large", value=bytes(SMALL_BYTES)))
+        small = RangeRequest(key=b"small")
+        self.assertTrue(self.executor.is_quick([small, RangeRequest(key=b"missing")]))
+        for others in (
+            [small] * 100,
+            [RangeRequest(key=b"large")],
+            [RangeRequest(key=b"small", revision=2)],
+            [RangeRequest(key=b"small", range_end=b"t")],
+        ):
+            self.assertFalse(self.executor.is_quick([small, *others]))
 
     def test_a_large_value(self) -> None:
         """It is not copied until the steps of the response run, and is that of the request's revision."""

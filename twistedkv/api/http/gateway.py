@@ -41,8 +41,6 @@ from twistedkv.turns import Slicer
 
 T = TypeVar("T")
 
-_CONVERTING_BYTES: Final = 256 << 20  # responses are built faster than they are converted, so further reads wait
-
 # etcd 3.5 no longer has /v3alpha/; it is kept for clients of etcd 3.3 and older.
 PREFIXES: Final = ("/v3/", "/v3beta/", "/v3alpha/")
 
@@ -85,7 +83,6 @@ class Gateway:
     slicer: Slicer  # converts large messages; not the member's, whose work would wait for thousands of streams
 
     def __post_init__(self) -> None:
-        self.converting_bytes = 0  # of the responses to unary calls that are being converted
         self.slice_bytes = slice_bytes(self.slicer.size)
         self.methods = {  # by HTTP path
             prefix + path: method
@@ -181,7 +178,18 @@ class GatewayMethod(NamedTuple):
 class GatewayCall(Call):
     """A call that was made through the gateway and is answered in JSON."""
 
-    __slots__ = ("_begun", "_deadline", "_feeding", "_gateway", "_incoming", "_outlet", "_paused", "_queue", "_work")
+    __slots__ = (
+        "_begun",
+        "_converting_bytes",
+        "_deadline",
+        "_feeding",
+        "_gateway",
+        "_incoming",
+        "_outlet",
+        "_paused",
+        "_queue",
+        "_work",
+    )
 
     def __init__(self, gateway: Gateway, method: ServerMethod, head: Head, peer: Peer, outlet: Outlet) -> None:
         super().__init__(method, head, peer)
@@ -193,6 +201,7 @@ class GatewayCall(Call):
         self._paused = False
         self._feeding = False
         self._queue: list[Steps[None]] = []  # the conversion of a large response, and the output that has to follow it
+        self._converting_bytes = 0  # of the responses in ``_queue``
         self._work: Deferred[None] | None = None  # reads a large request, or runs ``_queue``
 
     @property
@@ -200,8 +209,12 @@ class GatewayCall(Call):
         return self._outlet.writable and not self._queue
 
     @property
-    def is_congested(self) -> bool:
-        return self._gateway.converting_bytes > _CONVERTING_BYTES
+    def unsent_bytes(self) -> int:
+        return self._converting_bytes if self._queue else self._outlet.unsent_bytes
+
+    @property
+    def waits_for_client(self) -> bool:
+        return not self._queue
 
     def start_after_reading(self, body: bytes) -> None:
         """Decode a large request in slices, and then start."""
@@ -238,14 +251,7 @@ class GatewayCall(Call):
     def reply_parts(self, parts: Sequence[bytes]) -> None:
         if not self.done:
             self._close(Code.OK)
-            size = sum(map(len, parts))
             self._convert(parts, lambda body: self._outlet.respond(Answer(200, GATEWAY_JSON, b"", parts=body)))
-            if self._queue and self._work is not None:
-                self._gateway.converting_bytes += size
-                self._work.addBoth(lambda _: self._converted(size))
-
-    def _converted(self, size: int) -> None:
-        self._gateway.converting_bytes -= size
 
     def fail(self, error: BaseException) -> None:
         if self.done:
@@ -336,6 +342,10 @@ class GatewayCall(Call):
         self._deadline = None
         self.interrupt(RPCError(Code.DEADLINE_EXCEEDED, DEADLINE_EXCEEDED_TEXT))
 
+    def abandon(self) -> None:
+        self.cancel()
+        self._outlet.abort()
+
     def cancel(self) -> None:
         """Cancel the handler, because the client has disconnected."""
         if self._work is not None:
@@ -369,6 +379,7 @@ class GatewayCall(Call):
 
     def _convert(self, parts: Sequence[bytes], write: Callable[[list[bytes]], None]) -> None:
         """Pass a response as JSON to ``write``, after the earlier ones."""
+        self._converting_bytes += sum(map(len, parts))
         self._queue.append(_then(to_json_parts(parts, self.method.response, self._gateway.slicer.size), write))
         if len(self._queue) == 1:
             self._run(self._run_queue())
@@ -384,6 +395,7 @@ class GatewayCall(Call):
         while queue:
             yield from queue[0]
             del queue[:1]
+        self._converting_bytes = 0
 
     def _broke(self, failure: Failure) -> None:
         """End the call because work in slices has failed."""

@@ -26,7 +26,7 @@ from twistedkv.gocompat.jsonparse import IncompleteJSONError, JSONError
 from twistedkv.pb.methods import Kind
 from twistedkv.protocols.http import ERROR_TEXT, Answer, Fields, Fixed, Outlet, RequestHead, Responder, error_text
 from twistedkv.protocols.httpserver import HTTP1Connection
-from twistedkv.protocols.rpc import Peer
+from twistedkv.protocols.rpc import Head, Peer
 
 _GUID: Final = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11"  # RFC 6455 §1.3
 _LONG_TEXT: Final = Struct(">BBQ")  # the head of a frame with at least 64 KiB; RFC 6455 §5.2
@@ -102,6 +102,11 @@ class WebSocket:
         """Whether a stream may send more; false while the client reads too slowly."""
         return self._link.writable
 
+    @property
+    def unsent_bytes(self) -> int:
+        """How much output waits for the client to read it."""
+        return self._link.unsent_bytes
+
     def receive(self, data: bytes) -> None:
         """Process data from the client."""
         self._frames.receive_bytes(data)
@@ -158,8 +163,9 @@ class WebSocket:
             self._link.close()
 
     def abort(self) -> None:
-        """Close the connection; a WebSocket has no other end."""
-        self.end()
+        """Close the connection without sending the rest."""
+        self._over = True
+        self._link.abort()
 
     def _take(self, text: str, finished: bool) -> None:
         """Process a fragment of a message."""
@@ -188,7 +194,8 @@ class WebSocket:
             return
         if first is not None:
             gateway, method, head = responder
-            head = head._replace(metadata={"authorization": self._token} if self._token else {}, timeout_s=None)
+            credentials = self._token or head.credentials
+            head = Head.of(head.path, {"authorization": credentials} if credentials else {})
             self._call = gateway.call(method, head, self._peer, b"", self, chain([first], requests))
 
     def _has_room(self) -> None:

@@ -17,6 +17,7 @@ from twistedkv.api.services.kv import KVService
 from twistedkv.api.services.lease import LeaseService
 from twistedkv.api.services.maintenance import MaintenanceService
 from twistedkv.api.services.rangestream import RangeStreamService
+from twistedkv.api.services.reader import Reader
 from twistedkv.api.services.reflection import ReflectionService
 from twistedkv.api.services.replies import ResponseHeaders
 from twistedkv.api.services.snapshot import send_snapshot
@@ -40,6 +41,18 @@ def response_headers(member: Member) -> ResponseHeaders:
     return ResponseHeaders(member.cluster.header, member.state.applier.store, member.wal.node)
 
 
+def reader_of(member: Member, identify: Identify) -> Reader:
+    """Runs the reads of clients. All readers of a member share its memory for reads."""
+    return Reader(
+        applier=member.state.applier,
+        database=member.state.database,
+        identify=identify,
+        memory=member.requests.read_memory,
+        slicer=member.host.slicer,
+        sweeper=member.state.sweeper,
+    )
+
+
 def key_methods(
     member: Member, identify: Identify, max_txn_ops: int, on_denied: OnDenied | None = None
 ) -> list[ServerMethod]:
@@ -47,13 +60,12 @@ def key_methods(
     applier, requests, headers = member.state.applier, member.requests, response_headers(member)
     kv = KVService(
         applier=applier,
-        database=member.state.database,
         header=member.cluster.header,
         node=member.wal.node,
         proposer=requests.proposer,
         quota=requests.quota,
+        reader=reader_of(member, identify),
         reads=requests.reads,
-        slicer=member.host.slicer,
         max_txn_ops=max_txn_ops,
     )
     lease = LeaseService(
@@ -90,6 +102,7 @@ def all_methods(
     """All methods that a member serves. Those for ``certificates`` work on its files, so the caller creates them."""
     applier, database, requests = member.state.applier, member.state.database, member.requests
     headers, readable = response_headers(member), requests.reads.until_readable
+    reader = reader_of(member, access.identify)
     cluster = ClusterService(
         headers=headers, membership=applier.membership, reconfiguration=reconfiguration, until_readable=readable
     )
@@ -103,20 +116,19 @@ def all_methods(
     )
     range_stream = RangeStreamService(
         applier=applier,
-        database=database,
         headers=headers,
         reactor=member.reactor,
+        reader=reader,
         reads=requests.reads,
-        slicer=member.host.slicer,
+        view_sizes=requests.read_memory.views,
         part_bytes=member.config.max_request_bytes,
     )
     history = HistoryService(store=applier.store, database=database, headers=headers)
     authors = AuthorsService(
         store=applier.store,
-        auth=applier.auth,
         database=database,
         headers=headers,
-        slicer=member.host.slicer,
+        reader=reader,
         find=find_authors,
     )
     methods = [

@@ -12,7 +12,8 @@ from typing import Final
 
 from twisted.internet.defer import Deferred
 
-from twistedkv.api.services.replies import ResponseHeaders, reading, replying, with_database
+from twistedkv.api.services.reader import Reader
+from twistedkv.api.services.replies import ResponseHeaders, replying, with_database
 from twistedkv.errors import Code, CompactedError, RPCError
 from twistedkv.pb.history_pb2 import AuthorsRequest, AuthorsResponse, TimesRequest, TimesResponse
 from twistedkv.pb.methods import AUTHORS, TIMES
@@ -20,11 +21,9 @@ from twistedkv.pb.rpc_pb2 import RangeRequest
 from twistedkv.protocols.rpc import Call, ServerMethod
 from twistedkv.server.persistence.database import MemberDatabase
 from twistedkv.slices import Steps
-from twistedkv.state.auth.store import AuthStore
 from twistedkv.storage.backend import Backend, TimedBackend
-from twistedkv.storage.mvcc.fetching import RowsGoneError
+from twistedkv.storage.mvcc.fetching import RevisionGoneError
 from twistedkv.storage.mvcc.store import Store
-from twistedkv.turns import Slicer
 
 MAX_NUMBERS: Final = 5_000  # revisions and seconds in one request
 _PER_CALL: Final = 250  # revisions, and as many seconds; the database needs about 10 ms for them
@@ -75,10 +74,9 @@ class AuthorsService:
     """
 
     store: Store
-    auth: AuthStore
     database: MemberDatabase
     headers: ResponseHeaders
-    slicer: Slicer
+    reader: Reader
     find: FindAuthors | None
 
     def methods(self) -> list[ServerMethod]:
@@ -87,7 +85,8 @@ class AuthorsService:
 
     async def _authors(self, call: Call) -> bytes:
         request = AuthorsRequest.FromString(call.message)
-        self.auth.check_read(call.caller, request.key)
+        ranges = call.key_ranges = [RangeRequest(key=request.key, keys_only=True)]
+        self.reader.check(call, ranges)
         if len(request.revisions) > MAX_AUTHORS:
             raise RPCError(Code.INVALID_ARGUMENT, f"twistedkv: ask for at most {MAX_AUTHORS} revisions at a time")
         header, response = self.headers.now(), AuthorsResponse()
@@ -101,7 +100,7 @@ class AuthorsService:
             seconds = {each: second for each, second in zip(some.revisions, times.seconds, strict=True) if second}
             for revision, author in (await self.find(seconds)).items():
                 # Otherwise the permission for one key would disclose the authors of all others.
-                if await self.slicer.run(reading(database, self._has_changed(request.key, revision))):
+                if await self.reader.read(call, ranges, partial(self._has_changed, request.key, revision)):
                     response.authors[revision] = author
         return header + response.SerializeToString()
 
@@ -112,7 +111,7 @@ class AuthorsService:
             if then.total:
                 return any(then.chunks)
             before = yield from self.store.range(RangeRequest(key=key, revision=revision - 1, count_only=True))
-        except (CompactedError, RowsGoneError):
+        except (CompactedError, RevisionGoneError):
             return False
         return before.total > 0
 

@@ -115,6 +115,7 @@ class LeaseService:
     async def _time_to_live(self, call: Call) -> list[bytes]:
         """For a lease that does not exist the TTL is -1. Listing the keys needs READ on all of them."""
         request = pb.LeaseTimeToLiveRequest.FromString(call.message)
+        call.key_ranges = ()  # the keys are not known yet, and are checked after they were read
         try:
             found = await self.forward.time_to_live(request.ID, request.keys)
         except LeaseNotFoundError:
@@ -122,8 +123,11 @@ class LeaseService:
         encoding = found.encode(self.headers.now(), self.slicer.size)
         if not found.keys:
             return at_once(encoding)
+        # The keys are the leader's. Without this wait, a member that is behind would check them against permissions
+        # that were revoked before they were written, or would not know that authentication is enabled.
+        await self.reads.until_readable()
         auth = self.applier.auth
-        if not auth.is_admin(call.caller):  # the leader's keys, because this member may know fewer
+        if not auth.is_admin(call.caller):
             await self.slicer.run(self._check_each(found.keys, partial(auth.check_read, call.caller)))
         return await self.slicer.run(encoding)
 

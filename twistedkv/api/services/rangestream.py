@@ -9,43 +9,49 @@ Source: etcd 3.7 ``server/etcdserver/v3_server.go`` (rangeStream, adjustChunkLim
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Final, NamedTuple
+from functools import partial
+from typing import Final
 
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import deferLater
 
-from twistedkv.api.services.replies import ResponseHeaders, answer_when, reading, until_writable
+from twistedkv.api.services.reader import Reader
+from twistedkv.api.services.replies import ResponseHeaders, answer_when, until_writable
 from twistedkv.errors import Code, CompactedError, RPCError
 from twistedkv.pb.encode import RANGE_PAIRS, range_end, varint
 from twistedkv.pb.methods import RANGE_STREAM
 from twistedkv.pb.rpc_pb2 import RangeRequest
 from twistedkv.protocols.rpc import Call, ServerMethod
+from twistedkv.server.core.readmemory import Ledger
 from twistedkv.server.core.reads import ReadIndexQueue
-from twistedkv.server.persistence.database import MemberDatabase
 from twistedkv.slices import Steps
 from twistedkv.state.apply import Applier
 from twistedkv.state.operations import check_range
 from twistedkv.storage.mvcc.chunks import length
-from twistedkv.storage.mvcc.fetching import RowsGoneError
 from twistedkv.storage.mvcc.ranges import BY_KEY, encoded
+from twistedkv.storage.mvcc.sizes import bytes_to_freeze
 from twistedkv.storage.mvcc.store import Store
-from twistedkv.turns import Slicer
 
-VIEW_S: Final = 30.0  # for how long a stream keeps the values of its revision in memory, although they are replaced
-MAX_VIEWS: Final = 32  # each may keep its own copy of every chunk that changes; older streams read from the database
+VIEW_S = 30.0  # for how long a stream keeps the values of its revision in memory, although they are replaced
+VIEWS_BYTES = 256 << 20  # for what all streams keep, without the largest; older streams then read from the database
 FIRST_LIMIT: Final = 10  # keys in the first part
 # Of a part that is read from memory. Other clients wait while it is encoded. Also, malloc requests buffers of 128 KiB
 # or more from the kernel each time, which can double the CPU time of a stream.
 MAX_PART_BYTES: Final = 128 << 10
 
 
-class _Page(NamedTuple):
-    parts: list[bytes]  # the encoded pairs
-    keys: int
-    next_key: bytes
-    total: int
-    more: bool
+@dataclass(eq=False)
+class _Stream:
+    """How far a stream has come."""
+
+    call: Call
+    request: RangeRequest  # for the next part
+    header: bytes
+    limit: int  # of the client's request
+    sent: int = 0  # keys
+    total: int = 0  # keys in the whole range
+    is_complete: bool = False
 
 
 @dataclass(kw_only=True, eq=False)
@@ -58,15 +64,15 @@ class RangeStreamService:
     """
 
     applier: Applier
-    database: MemberDatabase
     headers: ResponseHeaders
     reactor: IReactorTime
+    reader: Reader
     reads: ReadIndexQueue
-    slicer: Slicer
+    view_sizes: Ledger[Call]
     part_bytes: int
 
     def __post_init__(self) -> None:
-        self._views: dict[Call, list[Store]] = {}  # oldest first
+        self._views: dict[Call, Store] = {}  # frozen at the revisions of the streams, oldest first
 
     def methods(self) -> list[ServerMethod]:
         """The methods of this service, for the method table."""
@@ -76,6 +82,7 @@ class RangeStreamService:
         """KV.RangeStream. A linearizable read waits until the local state is up to date."""
         request = RangeRequest.FromString(call.message)
         check_range_stream(request)
+        call.key_ranges = [request]
         outcome = Deferred.fromCoroutine(self._send(call, request))
         call.on_cancel = outcome.cancel
         answer_when(outcome, call, lambda _: call.finish())
@@ -85,38 +92,39 @@ class RangeStreamService:
         if not request.serializable:
             await self.reads.until_readable()
         store = self.applier.store
-        limit, sent, total, header = request.limit, 0, 0, self.headers.now()
+        stream = _Stream(call, request, self.headers.now(), request.limit)
         request.sort_order = RangeRequest.NONE  # the order of the keys, for which a part is read without the others
-        request.limit = min(limit, FIRST_LIMIT) if limit else FIRST_LIMIT  # a negative limit means a single part
-        request.revision = request.revision if request.revision > 0 else store.revision
-        views = self._open_view(call) if request.revision == store.revision else []
-        expiry = self.reactor.callLater(VIEW_S, views.clear)
+        request.limit = min(stream.limit or FIRST_LIMIT, FIRST_LIMIT)  # a negative limit means a single part
+        if request.revision <= 0:
+            request.revision = store.revision
+        self.reader.check(call, [request])  # or a stranger could displace the views of others
+        if request.revision == store.revision:
+            self._open_view(call, request)
+        expiry = self.reactor.callLater(VIEW_S, self._close_view, call)
         try:
             while True:
-                page = await self.slicer.run(reading(self.database, self._read(call, request, views)))
-                total = total or page.total
-                sent += page.keys
-                if not page.more or sent == limit:
-                    _send_part(call, [header, *page.parts, range_end(total, page.more)])
+                await self.reader.read(call, [request], partial(self._send_next, stream))
+                if stream.is_complete:
                     return
-                request.key = page.next_key
-                request.limit = self._next_limit(request.limit, _send_part(call, page.parts), in_memory=bool(views))
-                if limit:
-                    request.limit = min(request.limit, limit - sent)
-                del page  # it may be large, and the client slow
                 await until_writable(call)
                 await deferLater(self.reactor, 0)  # serve other clients before the next part
         finally:
-            self._views.pop(call, None)
+            self._close_view(call)
             if expiry.active():
                 expiry.cancel()
 
-    def _open_view(self, call: Call) -> list[Store]:
-        """A list with a frozen store, which is emptied if too many newer streams have one."""
-        if len(self._views) == MAX_VIEWS:
-            self._views.pop(next(iter(self._views))).clear()
-        views = self._views[call] = [self.applier.store.frozen()]
-        return views
+    def _open_view(self, call: Call, request: RangeRequest) -> None:
+        """Freeze the range of a stream, and close the oldest views until there is room for it."""
+        store = self.applier.store
+        size_bytes = bytes_to_freeze(store.index, request)
+        while not self.view_sizes.has_room(call, size_bytes, VIEWS_BYTES):
+            self._close_view(next(iter(self._views)))
+        self._views[call] = store.frozen([request])
+        self.view_sizes.set(call, size_bytes)
+
+    def _close_view(self, call: Call) -> None:
+        self._views.pop(call, None)
+        self.view_sizes.discard(call)
 
     def _next_limit(self, limit: int, size: int, in_memory: bool) -> int:
         """The number of keys for the next part, after one with ``limit`` keys and ``size`` bytes."""
@@ -125,20 +133,25 @@ class RangeStreamService:
             return limit * 2
         return max(limit // 2, 1) if size > part_bytes * 2 else limit
 
-    def _read(self, call: Call, request: RangeRequest, views: list[Store]) -> Steps[_Page]:
-        """Read one part, from the view if there still is one."""
-        applier, store = self.applier, self.applier.store
-        if applier.auth.enabled:  # permissions may have changed since the call began
-            applier.checks.range(call.caller, request)
+    def _send_next(self, stream: _Stream) -> Steps[None]:
+        """Read one part, from the view if there still is one, and send it."""
+        call, request, store = stream.call, stream.request, self.applier.store
         if request.revision < store.compacted:
             raise CompactedError
-        try:
-            chunks, total, more = yield from (views[0] if views else store).range(request)
-            parts = yield from encoded(chunks, RANGE_PAIRS, store.slice, request.keys_only)
-        except RowsGoneError:
-            raise CompactedError from None
-        applier.executor.counts.ranges += 1
-        return _Page(parts, length(chunks), chunks[-1].keys[-1] + b"\0" if more else b"", total, more)
+        selection = yield from self._views.get(call, store).range(request)
+        parts = yield from encoded(selection.chunks, RANGE_PAIRS, store.slice, request.keys_only)
+        self.applier.executor.counts.ranges += 1
+        stream.total = stream.total or selection.total
+        stream.sent += length(selection.chunks)
+        if not selection.more or stream.sent == stream.limit:
+            stream.is_complete = True
+            _send_part(call, [stream.header, *parts, range_end(stream.total, selection.more)])
+            return
+        size = _send_part(call, parts)
+        request.key = selection.chunks[-1].keys[-1] + b"\0"
+        request.limit = self._next_limit(request.limit, size, in_memory=call in self._views)
+        if stream.limit:
+            request.limit = min(request.limit, stream.limit - stream.sent)
 
 
 def _send_part(call: Call, response: list[bytes]) -> int:

@@ -16,8 +16,6 @@ from twistedkv.pb.encode import HeaderEncoder
 from twistedkv.protocols.rpc import Call, Handler
 from twistedkv.raft.node import RaftNode
 from twistedkv.server.persistence.database import MemberDatabase
-from twistedkv.slices import Steps, asking
-from twistedkv.storage.mvcc.fetching import Query
 from twistedkv.storage.mvcc.store import Store
 
 T = TypeVar("T")
@@ -66,15 +64,6 @@ def with_database(database: MemberDatabase, read: Callable[[], Deferred[T]]) -> 
     timer = database.clock.callLater(DATABASE_CHECK_S, check)
     reading.addBoth(ended)
     return outcome
-
-
-def reading(database: MemberDatabase, steps: Steps[T]) -> Steps[T]:
-    """The steps of a client's read, with their queries answered by the database."""
-
-    def ask(query: Query) -> Steps[Any]:
-        return (yield with_database(database, partial(database.ask, query)))
-
-    return asking(steps, ask)
 
 
 def replying(work: Callable[[Call], Coroutine[Any, Any, bytes]], *, to_the_end: bool = False) -> Handler:

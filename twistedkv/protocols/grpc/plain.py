@@ -108,6 +108,10 @@ class PlainStream(Stream):
     def writable(self) -> bool:
         return not (self.stuffed or self._connection.flow.paused)
 
+    @property
+    def unsent_bytes(self) -> int:
+        return self.queued_bytes
+
     def respond(self, answer: Answer) -> None:
         if self._over:
             return
@@ -150,7 +154,9 @@ class PlainStream(Stream):
             self._finish(b"")
 
     def abort(self) -> None:
-        self.go_away()
+        if self.stream_id in self._connection.streams:
+            self._connection.reset(self, ErrorCode.CANCEL)
+            self.closed(ErrorCode.CANCEL)
 
     def _finish(self, tail: bytes) -> None:
         self._over = True

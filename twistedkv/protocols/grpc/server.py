@@ -68,8 +68,8 @@ class GrpcCall(Call, Stream):
         return not (self.stuffed or self.connection.flow.paused)
 
     @property
-    def is_congested(self) -> bool:
-        return self.connection.has_too_much_unread
+    def unsent_bytes(self) -> int:
+        return self.queued_bytes
 
     def reply(self, message: bytes) -> None:
         if self.done:
@@ -155,6 +155,13 @@ class GrpcCall(Call, Stream):
 
     def interrupt(self, error: KVError) -> None:
         self.cut(int(error.code), error.text)
+
+    def abandon(self) -> None:
+        # A message may have been sent in part, so trailers would be invalid. Of all codes for a reset, gRPC's clients
+        # report only this one as UNAVAILABLE, after which they repeat a read or resume a watch.
+        if self.stream_id in self.connection.streams:
+            self.connection.reset(self, ErrorCode.REFUSED_STREAM)
+        Call.abandon(self)
 
     def pause(self) -> None:
         self._paused = True

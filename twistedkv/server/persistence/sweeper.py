@@ -5,7 +5,7 @@ Source: etcd ``server/storage/mvcc/kvstore_compaction.go``.
 
 from __future__ import annotations
 
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
@@ -17,6 +17,7 @@ from twisted.logger import Logger
 
 from twistedkv.server.metrics.metrics import Metrics
 from twistedkv.server.waiters import Waiter
+from twistedkv.state.apply import META_INSTALLED
 from twistedkv.storage.backend import Backend, Bucket
 from twistedkv.storage.mvcc.hashkv import KVHash
 from twistedkv.storage.mvcc.store import META_COMPACTION_DONE, Store
@@ -53,6 +54,8 @@ class Sweeper:
 
     Before deleting, it may compute a hash like etcd does. The last hashes are kept, so that members can compare them.
 
+    The rows of a compaction are deleted only after the reads that began before it have ended; see :meth:`pin`.
+
     Args:
         run_after_flush: runs ``function(backend, …)`` on the storage thread, after all applied changes are written.
         done: the revision up to which rows were deleted before this process started.
@@ -77,6 +80,8 @@ class Sweeper:
         self._sweeping: Deferred[None] = succeed(None)  # the current or last run of _sweep()
         self._holders = 0  # hold() calls without a release()
         self._released = DeferredGroup[None]()  # fired by the last release()
+        self._pins = Counter[int]()  # the number of running reads, by the compact revision at which they began
+        self._unpinned = DeferredGroup[None]()  # fired when the last read of a compact revision ends
         self._stopped = False
 
     def sweep(self) -> None:
@@ -109,6 +114,23 @@ class Sweeper:
         self._holders -= 1
         if not self._holders:
             self._released.fire(None)
+
+    def pin(self) -> int:
+        """Keep all rows that can be read now, until the result is passed to :meth:`unpin`.
+
+        Unlike holds, pins that overlap cannot stop the sweeper for ever: a pin delays only later compactions. It does
+        not prevent a snapshot from replacing the database; see :func:`installed_in`.
+        """
+        self._pins[self.store.compacted] += 1
+        return self.store.compacted
+
+    def unpin(self, pin: int) -> None:
+        """Undo one :meth:`pin`."""
+        self._pins[pin] -= 1
+        if not self._pins[pin]:
+            del self._pins[pin]
+            if self._unpinned:
+                self._unpinned.fire(None)
 
     def restored(self, done: int) -> None:
         """Continue with a replaced database, in which rows up to revision ``done`` are already deleted.
@@ -162,6 +184,8 @@ class Sweeper:
             # loses (issue 18089). So rows that only this revision makes obsolete are kept until the next compaction.
             return compact_step(backend, revision - 1, after, BATCH_ROWS)
 
+        while any(pin < revision for pin in self._pins):
+            await self._unpinned.add()
         last = 0
         while True:
             await self._no_holder()
@@ -191,3 +215,11 @@ class Sweeper:
                 waiter.callback(None)
             else:
                 self._waiting.append((revision, waiter))
+
+
+def installed_in(backend: Backend) -> int:
+    """The log index of the last snapshot that has replaced the database; 0 if there was none. Blocks.
+
+    It is higher than the applied index of every read that began before that snapshot.
+    """
+    return int(backend.records(Bucket.META).get(META_INSTALLED, b"0"))

@@ -34,7 +34,7 @@ from twistedkv.server.core.reads import ReadIndexQueue
 from twistedkv.server.member import Member
 from twistedkv.server.parts import Cluster
 from twistedkv.server.peersite import PeerRequest, ask_others
-from twistedkv.server.persistence.sweeper import HASHED_ROWS, Sweeper
+from twistedkv.server.persistence.sweeper import HASHED_ROWS, Sweeper, installed_in
 from twistedkv.state.apply import Alarms
 from twistedkv.storage.backend import BackendError
 from twistedkv.storage.mvcc.hashkv import KVHash
@@ -69,7 +69,7 @@ async def hash_at(member: Member, revision: int) -> Hash:
     some of them have compacted further since.
 
     Raises:
-        CompactedError: the revision is compacted, possibly during this call.
+        CompactedError: the revision is compacted.
         FutureRevisionError: this member does not have it yet.
         BackendError: the database cannot be read.
     """
@@ -85,18 +85,20 @@ async def hash_at(member: Member, revision: int) -> Hash:
             raise FutureRevisionError
         began_s = member.reactor.seconds()
         # For a negative revision, etcd returns the hash of no data instead of an error.
+        applied_index, pin = state.applier.applied_index, state.sweeper.pin()
         try:
-            hashing = KVHash(revision or current, compacted)
+            hashing = KVHash(revision or current, compacted, pinned=True)
             more = await state.database.run_after_flush(hashing.advance, HASHED_ROWS)
             while more:  # without a flush, which would cost a transaction for each page
                 more = await state.database.run(hashing.advance, HASHED_ROWS)
-        except CompactedError:
-            if store.compacted == compacted:
-                raise
-            continue  # another compaction was applied and written before the hashing began
+        finally:
+            state.sweeper.unpin(pin)
         metrics.hash_rev.observe(member.reactor.seconds() - began_s)
-        if store.compacted == compacted:  # otherwise, another compaction was applied during the hashing
+        installed = await state.database.run(installed_in)
+        if installed <= applied_index:  # otherwise, a snapshot has replaced the rows during the hashing
             return Hash(current, hashing.value, compacted)
+        if installed > state.applier.applied_index:
+            raise BackendError("a snapshot is replacing the state")
 
 
 async def answer_hash(request: PeerRequest, *, own_hash: HashAt, cluster_id: int) -> Answer:

@@ -11,6 +11,7 @@ from typing import Any
 from twisted.python.failure import Failure
 
 from twistedkv.server.metrics.watch import WatchMetrics
+from twistedkv.server.watch.backlog import Backlog
 from twistedkv.slices import Steps
 from twistedkv.state.watch.budget import Budget
 from twistedkv.state.watch.events import SHARED_BYTES, Events, Response, ResponseEncoder
@@ -40,6 +41,7 @@ class Delivery:
         self.after_slice: list[Callable[[], None]] = []  # called once, so that streams send what they have collected
         self.events = 0  # number of events sent to clients
         self.metrics = WatchMetrics()
+        self.backlog = Backlog()
         self.stopped = False  # no further slice runs
         self._batches = 0
         self._unmeasured_responses = self._measured_events = 0

@@ -16,7 +16,7 @@ from twistedkv.state.watch.budget import Budget
 from twistedkv.state.watch.events import Events
 from twistedkv.state.watch.groups import WatchGroups
 from twistedkv.state.watch.recent import BATCH_BYTES, CHANGE_BYTES
-from twistedkv.storage.backend import SUB_BITS, Backend, RevisionRow, last_of, main_of, pack
+from twistedkv.storage.backend import SUB_BITS, Backend, DamagedError, RevisionRow, last_of, main_of, pack
 from twistedkv.storage.mvcc.chunks import Evicted
 from twistedkv.storage.mvcc.encoding import encode_rows
 from twistedkv.storage.mvcc.fetching import compacted_in
@@ -137,11 +137,19 @@ class History:
             events.changes[place] = KeyChange(key, pair, pairs.get(revision), deleted)
             if revision not in pairs:
                 compacted = max(compacted, events.revisions[place])
+        if compacted >= 0:
+            yield self._database.run(_check_compacted, compacted)
         return compacted
 
 
 def _scan(backend: Backend, first: int, last: int, size: SliceSize) -> Page:
     return scan_page(backend, first, last, size.items, size.bytes)
+
+
+def _check_compacted(backend: Backend, revision: int) -> None:
+    """Raise DamagedError unless a compaction explains why a pair that ``revision`` has replaced is missing."""
+    if compacted_in(backend) < revision:
+        raise DamagedError("the database is damaged: the row of a key is missing")
 
 
 def _previous(backend: Backend, rows: list[RevisionRow]) -> dict[int, Evicted]:

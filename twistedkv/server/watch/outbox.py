@@ -85,6 +85,7 @@ class Outbox:
     def resume(self) -> None:
         """The call is writable."""
         if self._held is None:
+            self._delivery.backlog.discard(self._call)
             self._has_room()
         elif not self._resuming:
             self._resuming = True
@@ -94,6 +95,7 @@ class Outbox:
         """Accept no more events, and drop what is held."""
         self._closed = True
         self._held = self._last_held = None
+        self._delivery.backlog.discard(self._call)
 
     def _hold(self, id_field: bytes, responses: list[Response]) -> None:
         if self._held is None:
@@ -102,6 +104,7 @@ class Outbox:
         if responses is not self._last_held:
             self._last_held = responses
             self._held_bytes += sum(response.size for response in responses)
+            self._delivery.backlog.add(self._call, responses)
 
     def _send_held(self, held: deque[tuple[bytes, Response | None]]) -> Steps[None]:
         budget = self._delivery.budget
@@ -119,7 +122,7 @@ class Outbox:
         if not held:
             self._held, self._held_bytes, self._last_held = None, 0, None
             if self._call.writable:
-                self._has_room()
+                self.resume()
 
     def _send_response(self, id_field: bytes, response: Response) -> None:
         if response.size > MAX_RESPONSE_BYTES:
@@ -130,6 +133,8 @@ class Outbox:
         if response.size >= SHARED_BYTES:
             self._flush()
             self._call.send_parts([response.header + id_field, *response.parts])
+            if not self._call.writable:
+                self._delivery.backlog.add(self._call, (response,))
             return
         if not self._collected:
             self._delivery.after_slice.append(self._flush)

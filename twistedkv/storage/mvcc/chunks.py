@@ -21,6 +21,9 @@ REVISION, CREATE_REVISION, VERSION, LEASE, VALUE_BYTES = range(5)
 WIDTH: Final = 5
 NUMBERS: Final = Struct(f"{WIDTH}q")
 
+KEY_BYTES: Final = 100  # memory of a key in a chunk, without its text and its pair
+PAIR_BYTES: Final = 70  # likewise of a pair or of its part in a response, without key and value
+
 try:
     import ctypes
 

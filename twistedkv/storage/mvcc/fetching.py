@@ -11,7 +11,7 @@ from typing import Any, Final, NamedTuple
 
 from twistedkv.slices import SliceSize, Steps
 from twistedkv.storage.backend import FROM_KEY, Backend, Bucket, DamagedError, PagedBackend, last_of, main_of
-from twistedkv.storage.mvcc.chunks import REVISION, WIDTH, Chunk, Evicted, split
+from twistedkv.storage.mvcc.chunks import KEY_BYTES, PAIR_BYTES, REVISION, VALUE_BYTES, WIDTH, Chunk, Evicted, split
 from twistedkv.storage.mvcc.encoding import encode_rows
 from twistedkv.storage.paging import UNKNOWN, KeyColumns, columns_at, rows_page
 
@@ -26,10 +26,18 @@ class Query(NamedTuple):
 
     run: Callable[[Backend], Any]
     revision: int
+    size_bytes: int = 0  # about how much memory the answer takes; only the reads of clients need it
 
 
 class RowsGoneError(Exception):
-    """A compaction or a snapshot has deleted rows after a read began. It has to begin again."""
+    """Rows that a read needs are missing, and the database does not show that it is damaged.
+
+    A compaction or a snapshot has deleted them after the read began. If the caller can rule out both, it is damage.
+    """
+
+
+class RevisionGoneError(RowsGoneError):
+    """The old revision that a read asks for has been compacted after the read began."""
 
 
 def compacted_in(backend: Backend) -> int:
@@ -61,19 +69,21 @@ def pairs_of(piece: Chunk) -> Steps[list[bytes]]:
     pairs = piece.pairs[:]  # more may be evicted while this waits
     if not all(pairs):
         missing = {piece.numbers[at * WIDTH + REVISION]: at for at, pair in enumerate(pairs) if pair is None}
-        found = yield from _read({revision: piece.keys[at] for revision, at in missing.items()})
+        size_bytes = len(piece) * PAIR_BYTES + sum(map(len, piece.keys)) + sum(piece.column(VALUE_BYTES))
+        found = yield from _read({revision: piece.keys[at] for revision, at in missing.items()}, size_bytes)
         for revision, at in missing.items():
             pairs[at] = found[revision]
     return pairs  # type: ignore[return-value]
 
 
-def pair_of(evicted: Evicted, key: bytes | None = None) -> Steps[bytes]:
-    """Like :func:`pairs_of`, for one evicted pair. Without its key, a lost row may be taken for a compacted one."""
-    return (yield from _read({evicted.revision: key}))[evicted.revision]
+def pair_of(evicted: Evicted, key: bytes) -> Steps[bytes]:
+    """Like :func:`pairs_of`, for one evicted pair."""
+    found = yield from _read({evicted.revision: key}, PAIR_BYTES + len(key) + evicted.value_bytes)
+    return found[evicted.revision]
 
 
-def _read(keys: Mapping[int, bytes | None]) -> Steps[dict[int, bytes]]:
-    found: dict[int, bytes] = yield Query(partial(read_unless_compacted, keys), main_of(max(keys)))
+def _read(keys: Mapping[int, bytes], size_bytes: int) -> Steps[dict[int, bytes]]:
+    found: dict[int, bytes] = yield Query(partial(read_unless_compacted, keys), main_of(max(keys)), size_bytes)
     if len(found) < len(keys):
         raise RowsGoneError
     return found
@@ -118,16 +128,19 @@ def keys_at(
         total: the number of keys in the range, if it is known.
 
     Raises:
-        RowsGoneError: the revision has been compacted.
+        RevisionGoneError: the revision has been compacted.
     """
     chunks: list[Chunk] = []
     if range_end not in (b"", FROM_KEY) and range_end <= key:
         return chunks, 0
     found = 0
+    page_bytes = 0  # the size of a page is not known before it is read, so each query states that of the last one
     while True:
         wanted = min(limit - found, PAGE_KEYS) if limit else PAGE_KEYS
         counts = total is None and found + wanted == limit
-        page, count, rest = yield Query(partial(_page, key, range_end, revision, wanted, counts, size.items), revision)
+        read_page = partial(_page, key, range_end, revision, wanted, counts, size.items)
+        page, count, rest = yield Query(read_page, revision, page_bytes)
+        page_bytes = sum(len(chunk) * (KEY_BYTES + len(chunk.keys[0])) for chunk in page)
         chunks += page
         found += count
         if rest is not None:
@@ -143,7 +156,7 @@ def _page(
 ) -> tuple[list[Chunk], int, int | None]:
     """Read up to ``limit`` keys. Returns them, their number, and how many follow if that is known or ``counts``."""
     if revision < compacted_in(backend):
-        raise RowsGoneError
+        raise RevisionGoneError
     end, last = range_end or None, last_of(revision)
     rest: int | None = 0
     if not isinstance(backend, PagedBackend):  # each page would cost as much as the whole range

@@ -37,13 +37,15 @@ class KVHash:
             still be there.
         compacting: compute the hash that etcd computes during a compaction to ``revision``. Its index then keeps a
             deletion at exactly that revision.
+        pinned: the caller keeps later compactions from deleting rows, so they do not end the hashing.
     """
 
-    def __init__(self, revision: int, compacted: int, *, compacting: bool = False) -> None:
+    def __init__(self, revision: int, compacted: int, *, compacting: bool = False, pinned: bool = False) -> None:
         self.revision = revision
         self.compacted = compacted
         self.value = _EMPTY  # hash of the records so far
         self._compacting = compacting
+        self._rows_are_kept = compacting or pinned
         self._searched = _SEARCHED  # main revisions up to ``revision`` to search for a live key in the next step
         self._parts: list[tuple[int, int]] | None = None  # remaining ranges of packed revisions, inclusive
 
@@ -51,10 +53,9 @@ class KVHash:
         """Hash one more page of rows. Returns whether there are more. Blocks: run it on the storage thread.
 
         Raises:
-            CompactedError: the database has been compacted beyond ``compacted``, though not by the compaction whose
-                hash this is.
+            CompactedError: the database has been compacted beyond ``compacted``, and may have lost rows.
         """
-        if not self._compacting and self.compacted < compacted_in(backend):
+        if not self._rows_are_kept and self.compacted < compacted_in(backend):
             raise CompactedError
         if self._parts is None:
             self._parts = self._divide(backend)

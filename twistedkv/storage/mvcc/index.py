@@ -15,19 +15,28 @@ from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from copy import copy
 from itertools import compress, count, islice
-from typing import Final
+from typing import Final, NamedTuple
 
 from twistedkv.slices import Steps
 from twistedkv.storage.backend import FROM_KEY
-from twistedkv.storage.mvcc.chunks import LEASE, NUMBERS, REVISION, WIDTH, Chunk, Evicted
+from twistedkv.storage.mvcc.chunks import LEASE, NUMBERS, REVISION, VALUE_BYTES, WIDTH, Chunk, Evicted
 
 CHUNK_KEYS: Final = 512  # a chunk with more is split; with 4 KB of pointers, an insertion moves little
 _MARKED_CHUNKS: Final = 8  # a reader of more makes all chunks copy-on-write, which takes no time
 _EVICTED_PAIRS: Final = 2_000  # by one call, in about a millisecond
 _SEARCHED_CHUNKS: Final = 1_000  # by one call, for pairs to evict
+_MEASURED_CHUNKS: Final = 16  # of a range, in about 0.1 ms
 
 Place = tuple[int, int]
 """The number of a chunk, and a position in it."""
+
+
+class Extent(NamedTuple):
+    """The size of a range."""
+
+    keys: int
+    key_bytes: int
+    value_bytes: int  # whether the values are in memory or not
 
 
 class KeyIndex:
@@ -90,18 +99,42 @@ class KeyIndex:
 
     def span(self, key: bytes, range_end: bytes, limit: int = 0) -> list[Chunk]:
         """The keys of a range as they are now, whatever changes later; at most ``limit`` unless it is 0."""
-        first, last = self._bounds(key, range_end)
-        if limit:
-            number, at = first[0], first[1] + limit
-            while number < last[0] and at > self._sizes[number]:
-                number, at = number + 1, at - self._sizes[number]
-            last = min(last, (number, at))
+        first, last = self._limited_bounds(key, range_end, limit)
         if last[0] - first[0] > _MARKED_CHUNKS:
             self._epoch += 1
         else:
             for chunk in self.chunks[first[0] + 1 : last[0]]:
                 chunk.epoch = -1
         return self._between(first, last)
+
+    def extent(self, key: bytes, range_end: bytes, limit: int = 0) -> Extent:
+        """The size of what :meth:`span` would return. The bytes are estimated from a sample."""
+        if not range_end:
+            _, at, chunk = self.find(key)
+            return Extent(0, 0, 0) if chunk is None else Extent(1, len(key), chunk.numbers[at * WIDTH + VALUE_BYTES])
+        (first, start), (last, end) = self._limited_bounds(key, range_end, limit)
+        measured = key_bytes = value_bytes = 0
+        for number in range(first, last + 1, 1 + (last - first) // _MEASURED_CHUNKS):
+            chunk = self.chunks[number]
+            low = start if number == first else 0
+            high = end if number == last else len(chunk)
+            measured += high - low
+            if low < high:
+                key_bytes += (high - low) * len(chunk.keys[(low + high) // 2])
+            value_bytes += sum(chunk.numbers[low * WIDTH + VALUE_BYTES : high * WIDTH : WIDTH])
+        keys = sum(self._sizes[first:last]) - start + end
+        if measured in (0, keys):
+            return Extent(keys, key_bytes, value_bytes)
+        return Extent(keys, key_bytes * keys // measured, value_bytes * keys // measured)
+
+    def frozen_within(self, ranges: Iterable[tuple[bytes, bytes]]) -> KeyIndex:
+        """Like :meth:`frozen`, for reading only inside these ranges. It keeps no other chunks in memory."""
+        frozen = self.frozen()
+        frozen.chunks = [Chunk([], [], array("q"))] * len(self.chunks)
+        for key, range_end in ranges:
+            (first, _), (last, _) = self._bounds(key, range_end)
+            frozen.chunks[first : last + 1] = self.chunks[first : last + 1]
+        return frozen
 
     def frozen(self) -> KeyIndex:
         """A copy for reading, which later changes do not affect. It shares the chunks."""
@@ -126,6 +159,18 @@ class KeyIndex:
         if range_end == FROM_KEY:
             return (number, at), (len(self.chunks) - 1, self._sizes[-1])
         return (number, at), max((number, at), self.find(range_end)[:2])
+
+    def _limited_bounds(self, key: bytes, range_end: bytes, limit: int) -> tuple[Place, Place]:
+        """Like :meth:`_bounds`, for the first ``limit`` keys of a range, or all if it is 0."""
+        first, last = self._bounds(key, range_end)
+        if not limit:
+            return first, last
+        (number, start), (last_number, _) = first, last
+        at = start + limit
+        while number < last_number and at > self._sizes[number]:
+            at -= self._sizes[number]
+            number += 1
+        return first, min(last, (number, at))
 
     def _between(self, first: Place, last: Place) -> list[Chunk]:
         """The chunks between two places; those at the ends are copies."""

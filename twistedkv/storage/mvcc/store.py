@@ -12,7 +12,7 @@ Source of the rules: etcd ``server/storage/mvcc/kvstore_txn.go`` and ``kvstore.g
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Mapping, MutableMapping, Sequence
+from collections.abc import Iterable, Mapping, MutableMapping, Sequence
 from functools import partial
 from typing import Any, Final, NamedTuple
 
@@ -107,9 +107,10 @@ class Store:
         # The open transaction can still change its revision, so its totals must not be remembered.
         return self._select(request, chunks, self.index.count(key, range_end), 0 if self._sub else current)
 
-    def frozen(self) -> Store:
-        """A copy for reading, which stays at the current revision. It keeps replaced pairs in memory."""
-        frozen = Store(self.index.frozen(), self.revision, self.compacted)
+    def frozen(self, ranges: Iterable[RangeRequest]) -> Store:
+        """A copy for reading inside these ranges at the current revision. It keeps their replaced pairs in memory."""
+        index = self.index.frozen_within((each.key, each.range_end) for each in ranges)
+        frozen = Store(index, self.revision, self.compacted)
         frozen.slice, frozen._page_totals = self.slice, self._page_totals
         return frozen
 

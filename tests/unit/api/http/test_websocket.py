@@ -137,6 +137,7 @@ class WebSocketTests(SynchronousTestCase):
             self.assertEqual(b"\r\nSec-WebSocket-Protocol: Bearer" in head, answered)
             self.say(CREATE)
             self.assertEqual(self.wire.member.calls[0].head.metadata, {"authorization": "Bearer abc"})
+            self.assertEqual(self.wire.member.calls[0].head.credentials, "Bearer abc")
 
     def test_back_pressure(self) -> None:
         """The stream is notified when the client reads again."""

@@ -5,9 +5,7 @@ from itertools import pairwise
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.calls import RecordedCall
 from tests.support.services import ServingMember
-from twistedkv.api.services.kv import CONCURRENT_READS
 from twistedkv.errors import StoppedError, TooManyOpsError
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.slices import SliceSize
@@ -122,24 +120,6 @@ class WorkTests(LargeCase):
 
 
 class MemoryTests(LargeCase):
-    def test_reads_wait_while_their_connection_is_congested(self):
-        """No response is built for a client that does not read, and only a few at a time for one that does."""
-
-        class Congested(RecordedCall):
-            is_congested = True
-
-        self.start()
-        calls = [self.member.begin("Range", pb.RangeRequest(**ALL), kind=Congested) for _ in range(20)]
-        self.member.clock.pump([TURN_S] * 500)
-        self.assertFalse(any(call.done for call in calls))
-        calls.pop(0).leave()
-        calls.pop().leave()
-        Congested.is_congested = False
-        self.member.clock.advance(0.1)
-        done = [sum(call.done for call in calls) for _ in self.turns(calls[-1])]
-        self.assertEqual(done[-1], 18)
-        self.assertGreater(done.count(CONCURRENT_READS), 20)  # the next ones only begin now
-
     def test_too_many_nested_ranges(self):
         self.start()
         inner = pb.TxnRequest(success=[pb.RequestOp(request_range=pb.RangeRequest(**ALL))] * 101)
@@ -182,20 +162,6 @@ class QueryTests(LargeCase):
         for _ in range(2):
             self.assertEqual(self.answer("Range", pb.RangeRequest(key=b"k0001")).kvs[0].value, b"old")
         self.assertEqual(self.read, [1])
-
-    def test_a_compaction_during_a_read(self):
-        """If rows that a read still needs are deleted, it begins again at the current revision."""
-        call = self.member.begin("Range", pb.RangeRequest(**ALL))
-        slicer = self.member.member.host.slicer
-        slicer._next_turn.delay(1)
-        for key in (b"k0099", b"a"):
-            revision = self.answer("Put", pb.PutRequest(key=key, value=b"new")).header.revision
-        compacting = self.member.begin("Compact", pb.CompactionRequest(revision=revision, physical=True))
-        self.member.clock.pump([0.01] * 20)
-        self.assertEqual((compacting.done, call.done), (True, False))
-        self.member.clock.advance(1)
-        response = self.response(call)
-        self.assertEqual((response.header.revision, response.kvs[-1].value), (revision, b"new"))
 
 
 class AtomicityTests(LargeCase):

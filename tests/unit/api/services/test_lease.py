@@ -15,8 +15,12 @@ from twistedkv.errors import (
     NoLeaderError,
     NoSpaceError,
     RequestTimeoutError,
+    UserEmptyError,
 )
 from twistedkv.pb.rpc_pb2 import (
+    AuthEnableRequest,
+    AuthUserAddRequest,
+    AuthUserGrantRoleRequest,
     LeaseGrantRequest,
     LeaseGrantResponse,
     LeaseKeepAliveRequest,
@@ -266,10 +270,23 @@ class FollowerTests(LeaseServiceTestCase):
         """Remaining TTL and keys come from the leader; an unknown lease has TTL -1."""
         self.leader.answer("Put", PutRequest(key=b"k", lease=7))
         self.leader.clock.advance(2)
+        self.member.confirm()
         found = self.time_to_live(7, keys=True)
         self.assertEqual((found.TTL, found.grantedTTL, list(found.keys), found.header.member_id), (8, 10, [b"k"], 0xA))
         self.assertEqual(self.time_to_live(99).TTL, -1)
         self.assertEqual(self.paths, ["/leases/internal"] * 2)
+
+    def test_the_leaders_keys_wait_for_the_leaders_permissions(self) -> None:
+        """A member that is behind does not return keys that were written after authentication was enabled."""
+        self.leader.answer("Put", PutRequest(key=b"secret", lease=7))
+        call = self.member.call("LeaseTimeToLive", LeaseTimeToLiveRequest(ID=7, keys=True))
+        self.assertFalse(call.done)
+        auth = self.member.applier.auth
+        auth.apply(AuthUserAddRequest(name="root"))
+        auth.apply(AuthUserGrantRoleRequest(user="root", role="root"))
+        auth.apply(AuthEnableRequest())
+        self.member.confirm()
+        self.assertEqual((call.sent, type(call.error)), ([], UserEmptyError))
 
     def test_leases_are_our_own(self) -> None:
         """Listing leases needs no leader."""

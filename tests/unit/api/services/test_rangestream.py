@@ -7,8 +7,9 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.support.calls import NarrowCall, RecordedCall
 from tests.support.membercase import started
 from tests.support.services import ME, ServingMember
-from twistedkv.api.services.rangestream import MAX_VIEWS, VIEW_S
-from twistedkv.errors import CompactedError, OldAuthRevisionError, PermissionDeniedError, RequestTimeoutError
+from twistedkv.api.services import rangestream
+from twistedkv.api.services.rangestream import VIEW_S
+from twistedkv.errors import CompactedError, PermissionDeniedError, RequestTimeoutError
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.auth_pb2 import Permission
 
@@ -129,13 +130,18 @@ class RangeStreamTests(SynchronousTestCase):
         backend, queries = self.member.member.state.database.backend, []
         rows = backend.rows
         self.patch(backend, "rows", lambda revisions: queries.append(revisions) or rows(revisions))
-        oldest, *others = [self.open() for _ in range(MAX_VIEWS + 1)]
+        views = self.member.member.requests.read_memory.views
+        oldest = self.open()
+        self.patch(rangestream, "VIEWS_BYTES", 2 * views.total_bytes)
+        others = [self.open() for _ in range(3)]
+        self.assertEqual(views.counted_bytes, rangestream.VIEWS_BYTES)
         self.put(b"k99", b"new")
         for call in others:
             self.check_whole(call)
         self.assertEqual(queries, [])
         self.check_whole(oldest)
         self.assertNotEqual(queries, [])
+        self.assertEqual(views.total_bytes, 0)
 
     def test_consistency(self) -> None:
         """A linearizable stream waits until the state is up to date, and fails if that is not known in time."""
@@ -158,6 +164,7 @@ class RangeStreamTests(SynchronousTestCase):
             call = self.member.call("RangeStream", pb.RangeRequest(key=b"k", range_end=end, limit=1), "ann")
             self.assertIsInstance(call.error, error)
         narrow = self.open("ann")
-        self.member.answer("UserRevokeRole", pb.AuthUserRevokeRoleRequest(name="ann", role="ann"), "root")
+        self.member.add_user("bob")  # which is of no concern to ann
         self.read(narrow)
-        self.assertEqual((len(narrow.sent), type(narrow.error)), (1, OldAuthRevisionError))
+        self.member.answer("UserRevokeRole", pb.AuthUserRevokeRoleRequest(name="ann", role="ann"), "root")
+        self.assertEqual((len(narrow.sent), type(narrow.error)), (2, PermissionDeniedError))

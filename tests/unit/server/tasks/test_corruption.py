@@ -76,9 +76,12 @@ class HashAtTests(ComparisonCase):
         self.assertEqual(self.hash().compact_revision, 5)
 
     def test_a_compaction_during_the_hashing(self) -> None:
-        """After a compaction during the hashing, the hash is computed again, or the revision is refused."""
-        self.assertEqual(self.successResultOf(self.hash_during(4, lambda: self.compact(2))), self.expected(4, 2))
-        self.failureResultOf(self.hash_during(3, lambda: self.compact(4)), CompactedError)
+        """The hash is that of the state at its beginning, because the rows are deleted only afterwards."""
+        self.patch(corruption, "HASHED_ROWS", 1)
+        before = self.hash()
+        self.assertEqual(self.successResultOf(self.hash_during(0, lambda: self.compact(4))), before)
+        self.clock.pump([1] * 3)
+        self.assertEqual(self.member.state.sweeper.done, 4)
 
     def test_writes_during_the_hashing(self) -> None:
         """A long history is hashed in parts, which neither write later changes nor include them."""
@@ -87,12 +90,10 @@ class HashAtTests(ComparisonCase):
         self.assertEqual(self.station.backend.scan(0, 1 << 62, 100)[-1].revision >> SUB_BITS, 4)
 
     def test_a_compaction_before_the_hashing(self) -> None:
-        """If a compaction reaches the database first, the hash is computed for it, or the revision is refused."""
+        """It makes no difference if a later compaction reaches the database first."""
+        before = self.hash()
         hashing = self.hash_during(0, lambda: self.compact(4), behind_a_write=True)
-        self.assertEqual(self.successResultOf(hashing), self.expected(4, 4))
-        self.put(b"4")
-        self.put(b"5")
-        self.failureResultOf(self.hash_during(5, lambda: self.compact(6), behind_a_write=True), CompactedError)
+        self.assertEqual(self.successResultOf(hashing), before)
 
 
 class CompactionHashTests(ComparisonCase):

@@ -88,6 +88,7 @@ async def _leader(inner: InnerCalls, request: election.LeaderRequest) -> bytes:
 async def _observe(inner: InnerCalls, request: election.LeaderRequest) -> bytes:
     """Send the current leader's key, and then every new leader and proclaimed value."""
     prefix = request.name + b"/"
+    inner.outer.key_ranges = [first_created(prefix)]
     while True:
         found = await inner.ask(RANGE, first_created(prefix))
         revision = found.header.revision

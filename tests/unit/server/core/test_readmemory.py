@@ -1,0 +1,154 @@
+"""The memory of reads: who gets it, in which order, and who loses it."""
+
+from __future__ import annotations
+
+from random import Random
+
+from twisted.internet.task import Clock
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.support.calls import SlowCall
+from twistedkv.errors import Code, StoppedError
+from twistedkv.pb.methods import RANGE
+from twistedkv.protocols.rpc import Peer, ServerMethod
+from twistedkv.server.core import readmemory
+from twistedkv.server.core.readmemory import CONNECTION_READS, PACE_POLLS, POLL_S, ReadMemory, Reservation
+
+MIB = 1 << 20
+METHOD = ServerMethod(RANGE, lambda call: None)
+
+
+def connection() -> Peer:
+    """All of these are equal, like those of a Unix socket."""
+    return Peer("", 0, None, False)
+
+
+def runs(reservation: Reservation) -> bool:
+    return reservation.turn is None
+
+
+class ReadMemoryTests(SynchronousTestCase):
+    """With the real limits: 256 MiB for large reads, and 64 MiB for those of a connection."""
+
+    def setUp(self) -> None:
+        self.clock = Clock()
+        self.memory = ReadMemory(self.clock)
+        self.pool = self.memory.large
+
+    def reserve(self, size_bytes: int, peer: Peer | None = None) -> Reservation:
+        call = SlowCall(METHOD)
+        call.peer = peer or connection()
+        return self.memory.reserve(call, size_bytes)
+
+    def respond(self, reservation: Reservation) -> Reservation:
+        """End a read with a response of the size that it has reserved, which the client has not read yet."""
+        self.assertTrue(runs(reservation))
+        reservation.call.unread_bytes = reservation.wanted_bytes
+        reservation.pool.release(reservation)
+        return reservation
+
+    def poll(self, times: int = 1) -> None:
+        self.clock.pump([POLL_S * 1.001] * times)
+
+    def test_the_limit_is_for_all_connections(self) -> None:
+        """Reads begin in their order when others end. Small reads do not wait for them."""
+        reads = [self.reserve(100 * MIB) for _ in range(4)] + [self.reserve(2 * MIB)]
+        self.assertEqual(list(map(runs, reads)), [True, True, True, False, False])
+        self.assertTrue(runs(self.reserve(1_000)))
+        self.pool.release(reads[0])
+        self.assertTrue(all(map(runs, reads)))
+
+    def test_a_read_that_is_larger_than_the_limit(self) -> None:
+        """One such read at a time runs beside the others."""
+        first, other, second = self.reserve(1_000 * MIB), self.reserve(100 * MIB), self.reserve(1_000 * MIB)
+        self.assertEqual([runs(first), runs(other), runs(second)], [True, True, False])
+        self.pool.release(first)
+        self.assertTrue(runs(second))
+
+    def test_a_few_reads_of_a_connection_at_a_time(self) -> None:
+        peer = connection()
+        reads = [self.reserve(1, peer) for _ in range(20)]
+        self.assertEqual(sum(map(runs, reads)), CONNECTION_READS)
+
+    def test_a_stalled_client_delays_only_itself(self) -> None:
+        """It keeps its responses for as long as nobody needs their memory, and goes on when it reads them."""
+        peer = connection()
+        unread = [self.respond(self.reserve(30 * MIB, peer)) for _ in range(3)]
+        waiting = self.reserve(30 * MIB, peer)
+        self.poll(3 * PACE_POLLS)
+        self.assertEqual(
+            [runs(waiting), runs(self.reserve(150 * MIB)), runs(self.reserve(1, peer))], [False, True, True]
+        )
+        self.assertTrue(all(each.call.unread_bytes for each in unread))
+        unread[0].call.unread_bytes = 0
+        self.poll()
+        self.assertTrue(runs(waiting))
+
+    def test_clients_that_are_too_slow_make_room(self) -> None:
+        """Only as many lose their responses as necessary, and never one that reads fast enough."""
+        steady, trickling, stalled, little = (
+            self.respond(self.reserve(each * MIB)).call for each in (120, 110, 100, 20)
+        )
+        waiting = self.reserve(300 * MIB)
+        for _ in range(PACE_POLLS):
+            self.assertFalse(runs(waiting))
+            steady.unread_bytes -= 50_000
+            trickling.unread_bytes -= 1
+            self.poll()
+        self.assertTrue(runs(waiting))
+        self.assertEqual([bool(each.unread_bytes) for each in (steady, trickling, stalled, little)], [1, 0, 1, 1])
+
+    def test_a_client_is_not_blamed_for_the_transport(self) -> None:
+        """A response that is still being converted to JSON is not discarded."""
+        self.patch(SlowCall, "waits_for_client", False)
+        unread = [self.respond(self.reserve(200 * MIB)) for _ in range(2)]
+        waiting = self.reserve(200 * MIB)
+        self.poll(3 * PACE_POLLS)
+        self.assertEqual([runs(waiting), *(bool(each.call.unread_bytes) for each in unread)], [False, True, True])
+
+    def test_too_many_waiting_reads(self) -> None:
+        """The connection with the most of them loses its newest."""
+        peer = connection()
+        reads = [self.reserve(200 * MIB, peer) for _ in range(4)]
+        self.reserve(200 * MIB)
+        self.patch(readmemory, "WAITING_BYTES", self.pool.waiting_bytes)
+        other = self.reserve(200 * MIB)
+        self.assertEqual(self.failureResultOf(reads[-1].turn).value.code, Code.RESOURCE_EXHAUSTED)
+        self.assertNoResult(other.turn)
+
+    def test_a_stop(self) -> None:
+        peer = connection()
+        self.respond(self.reserve(100 * MIB, peer))
+        waiting = self.reserve(100 * MIB, peer)
+        self.memory.stop()
+        self.failureResultOf(waiting.turn, StoppedError)
+        self.assertEqual(self.clock.getDelayedCalls(), [])
+
+    def test_random_reads(self) -> None:
+        """While reads come, grow and are cancelled, the limit holds. All end, and nothing is left."""
+        for seed in range(20):
+            random, peers = Random(seed), [connection() for _ in range(8)]
+            reads: list[Reservation] = []
+            calls: list[SlowCall] = []
+            for step in range(5_000):
+                if step < 100:
+                    reads.append(self.reserve(random.choice([2, 2, 30, 100, 400]) * MIB, random.choice(peers)))
+                    calls.append(reads[-1].call)
+                if not reads:
+                    break
+                read, chance = random.choice(reads), random.random()
+                if chance < 0.05:
+                    self.pool.release(read)
+                    reads.remove(read)
+                elif runs(read) and chance < 0.3:
+                    self.pool.grow(read, read.wanted_bytes + 50 * MIB)
+                elif runs(read):
+                    reads.remove(self.respond(read))
+                random.choice(calls).unread_bytes = 0
+                self.poll()
+                self.assertLessEqual(self.pool.held_bytes, self.pool.limit_bytes)
+            for call in calls:
+                call.unread_bytes = 0
+            self.poll()
+            self.assertEqual((reads, self.pool.waiting_bytes, self.pool._connections), ([], 0, {}))
+            self.assertEqual(self.clock.getDelayedCalls(), [])

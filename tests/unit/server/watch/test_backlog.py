@@ -1,0 +1,71 @@
+"""The events that wait for all clients which do not read, and rows that watches miss."""
+
+from __future__ import annotations
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.support.calls import NarrowCall, RecordedCall
+from tests.support.services import ServingMember
+from twistedkv.errors import Code
+from twistedkv.pb import rpc_pb2 as pb
+from twistedkv.server.persistence import database
+from twistedkv.server.watch import backlog
+from twistedkv.storage.backend import DamagedError
+
+VALUE = bytes(100_000)
+
+
+class WatchCase(SynchronousTestCase):
+    def setUp(self) -> None:
+        self.member = ServingMember()
+        self.addCleanup(self.member.stop)
+
+    def watch(self, key: bytes, **fields: bool) -> RecordedCall:
+        """A stream that has room for one message with events."""
+        call = self.member.begin("Watch", kind=NarrowCall)
+        call.on_message(pb.WatchRequest(create_request=pb.WatchCreateRequest(key=key, **fields)).SerializeToString())
+        call.read()
+        return call
+
+    def put(self, key: bytes) -> int:
+        return self.member.answer("Put", pb.PutRequest(key=key, value=VALUE)).header.revision
+
+
+class BacklogTests(WatchCase):
+    """There is room for two and a half events."""
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.backlog = self.member.hub.delivery.backlog
+        self.patch(backlog, "BACKLOG_BYTES", 250_000)
+
+    def test_shared_events_count_once(self) -> None:
+        calls = [self.watch(b"k") for _ in range(10)]
+        self.put(b"k")
+        self.assertEqual([(len(call.sent), call.done) for call in calls], [(2, False)] * 10)
+
+    def test_the_stream_that_is_full_for_longest_ends(self) -> None:
+        """Streams whose client has read, or has left, no longer count."""
+        reading, leaving, oldest, *others = calls = [self.watch(b"%d" % number) for number in range(6)]
+        self.put(b"0")
+        self.put(b"1")
+        reading.read()
+        leaving.leave()
+        for number in range(2, len(calls)):
+            self.put(b"%d" % number)
+            self.assertLessEqual(self.backlog.held_bytes, backlog.BACKLOG_BYTES)
+        self.assertEqual(oldest.error.code, Code.UNAVAILABLE)
+        self.assertEqual([call.done for call in [reading, *others]], [False] * 4)
+        self.assertEqual(self.member.hub.watchers, 4)
+
+
+class MissingRowTests(WatchCase):
+    def test_a_previous_pair_that_no_compaction_explains(self) -> None:
+        """It was live at the compact revision. So the member stops in order to heal, and does not retry for ever."""
+        self.member.answer("Compact", pb.CompactionRequest(revision=self.put(b"k"), physical=True))
+        self.member.store.index.limit_bytes = 0
+        self.member.store.index.evict()
+        self.patch(database, "read_unless_compacted", lambda keys, backend: {})
+        self.watch(b"k", prev_kv=True)
+        self.put(b"k")
+        self.assertIsInstance(self.member.station.failures.pop(), DamagedError)

@@ -1,0 +1,131 @@
+"""Reads keys for a client. A service says which ranges it reads, and this module keeps the rules for reads that wait.
+
+- **Permission and data belong to the same revision.** A read looks at the store only after its last wait for a turn,
+  and its caller is identified and checked in the same step.
+- **Its memory is limited**; see :mod:`twistedkv.server.core.readmemory`.
+- **It ends, whatever is compacted meanwhile**, because the sweeper waits for it. So a read must never wait for its
+  client: a stream makes a read for each part.
+- **A missing row is never blamed on the wrong cause.** As no compaction has deleted it, either a snapshot has replaced
+  the database, or the database is damaged.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, TypeVar
+
+from twisted.internet.defer import Deferred
+
+from twistedkv.api.access import Identify
+from twistedkv.api.services.replies import with_database
+from twistedkv.errors import CompactedError, NoDatabaseError
+from twistedkv.pb.rpc_pb2 import RangeRequest
+from twistedkv.protocols.rpc import Call
+from twistedkv.server.core.readmemory import ReadMemory, Reservation
+from twistedkv.server.persistence.database import MemberDatabase
+from twistedkv.server.persistence.sweeper import Sweeper, installed_in
+from twistedkv.slices import Steps, asking
+from twistedkv.state.apply import Applier
+from twistedkv.storage.backend import Backend, DamagedError
+from twistedkv.storage.mvcc.fetching import Query, RevisionGoneError, RowsGoneError
+from twistedkv.storage.mvcc.sizes import bytes_to_read
+from twistedkv.turns import Slicer
+
+T = TypeVar("T")
+
+
+@dataclass(kw_only=True, eq=False)
+class Reader:
+    """Runs the reads of all clients of a member."""
+
+    applier: Applier
+    database: MemberDatabase
+    identify: Identify
+    memory: ReadMemory
+    slicer: Slicer
+    sweeper: Sweeper
+
+    def check(self, call: Call, ranges: Sequence[RangeRequest]) -> None:
+        """Raise a KVError unless the caller may read these ranges now. Read them before anything else can run."""
+        auth = self.applier.auth
+        if not auth.enabled:
+            return
+        if call.caller.revision != auth.revision:  # users or roles have changed since the call began
+            call.caller = self.identify(call)
+        for each in ranges:
+            self.applier.checks.range(call.caller, each)
+
+    def read(self, call: Call, ranges: Sequence[RangeRequest], begin: Callable[[], Steps[T]]) -> Deferred[T]:
+        """Run a read in slices when it has its turn, and fire with its result. The Deferred can be cancelled.
+
+        Args:
+            ranges: all that the read may look at.
+            begin: returns the steps of the read. The first step must take what the read needs of the current state.
+                The last step should send the response, so that it counts as unread. It may be called again if a
+                snapshot replaces the state.
+        """
+        return self.slicer.run(self._read(call, ranges, begin))
+
+    def _read(self, call: Call, ranges: Sequence[RangeRequest], begin: Callable[[], Steps[T]]) -> Steps[T]:
+        store = self.applier.store
+        reservation = self.memory.reserve(call, (yield from bytes_to_read(store, ranges)))
+        try:
+            if reservation.turn is not None:
+                yield reservation.turn
+                yield from _grow(reservation, (yield from bytes_to_read(store, ranges)))
+            while True:
+                applied_index = self.applier.applied_index
+                self.check(call, ranges)
+                pin = self.sweeper.pin()
+                try:
+                    return (yield from asking(begin(), _Queries(self.database, reservation).ask))
+                except RevisionGoneError:
+                    raise CompactedError from None
+                except RowsGoneError:
+                    pass
+                finally:
+                    self.sweeper.unpin(pin)
+                yield from self._check_replaced(applied_index)
+        finally:
+            reservation.pool.release(reservation)
+
+    def _check_replaced(self, applied_index: int) -> Steps[None]:
+        """Raise unless a snapshot has replaced the state since ``applied_index``, so that the read can begin again."""
+        database = self.database
+        installed = yield with_database(database, partial(database.run, _snapshot_after, applied_index))
+        if installed > self.applier.applied_index:  # the database has the snapshot, but loading it has failed so far
+            raise NoDatabaseError
+
+
+@dataclass(eq=False, slots=True)
+class _Queries:
+    """Answers the queries of one read, and reserves memory for them if the read turns out larger than estimated."""
+
+    database: MemberDatabase
+    reservation: Reservation
+    asked_bytes: int = 0
+
+    def ask(self, query: Query) -> Steps[Any]:
+        self.asked_bytes += query.size_bytes
+        yield from _grow(self.reservation, self.asked_bytes)
+        return (yield with_database(self.database, partial(self.database.ask, query)))
+
+
+def _grow(reservation: Reservation, size_bytes: int) -> Steps[None]:
+    reservation.pool.grow(reservation, size_bytes)
+    if reservation.turn is not None:
+        yield reservation.turn
+
+
+def _snapshot_after(backend: Backend, applied_index: int) -> int:
+    """The index of the snapshot that explains a missing row. Blocks.
+
+    Raises:
+        DamagedError: there is none. On the storage thread, this error starts the healing.
+    """
+    installed = installed_in(backend)
+    if installed <= applied_index:
+        raise DamagedError("the database is damaged: the row of a key is missing")
+    return installed

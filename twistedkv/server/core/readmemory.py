@@ -1,0 +1,415 @@
+"""Limits the memory of the reads that a member cannot answer at once.
+
+A read has three phases. While it *waits* for its turn it holds only its request, and has not looked at the store. While
+it *runs* it holds the keys of its revision, and the response that it builds. Then its response is *unread* until the
+client has taken it.
+
+Only the last phase depends on the client. So a connection gets only a share of the memory, and its further reads wait.
+If clients that read too slowly fill the whole memory nevertheless, they lose their responses as soon as another read
+needs the room. Small reads have memory of their own, so that they never wait for large ones.
+
+A single read may be larger than any limit. So each limit applies to the sum without the largest item.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from collections.abc import Callable, Hashable
+from dataclasses import dataclass, field
+from enum import Enum, auto
+from typing import Final, Generic, TypeVar
+
+from twisted.internet.defer import Deferred
+from twisted.internet.interfaces import IDelayedCall, IReactorTime
+from twisted.logger import Logger
+
+from twistedkv.errors import Code, KVError, RPCError, StoppedError
+from twistedkv.protocols.rpc import Call
+
+K = TypeVar("K", bound=Hashable)
+
+SMALL_READ_BYTES = 1 << 20  # a read that needs more is large
+SMALL_READS_BYTES = 128 << 20  # for the small reads of a member that are running or unread
+LARGE_READS_BYTES = 256 << 20  # likewise
+
+# These apply to the small reads and to the large reads separately.
+CONNECTION_BYTES = 64 << 20  # no read begins that would take its connection above this
+CONNECTION_READS = 8  # that run at a time; more would only delay those of other connections
+WAITING_BYTES = 128 << 20  # for the requests that wait for their turn
+
+POLL_S = 0.02  # between two measurements of the unread responses
+# A client is too slow if it reads less than this part of its responses in so many measurements, because it would need
+# more than a minute for them. Measurements are counted instead of seconds: a member that pauses must not blame clients.
+PACE_PART = 1 / 30
+PACE_POLLS = 100
+
+_CALL_BYTES: Final = 2_000  # memory of a call, without its request
+_REQUEST_COPIES: Final = 4  # a request is held as it came and decoded, which takes several times as much
+
+_log = Logger()
+
+
+class Ledger(Generic[K]):
+    """The sizes of some items in bytes, in the order in which the items were added."""
+
+    def __init__(self) -> None:
+        self.sizes: dict[K, int] = {}
+        self.total_bytes = 0
+
+    @property
+    def counted_bytes(self) -> int:
+        """The sum without the largest item."""
+        return self.total_bytes - max(self.sizes.values(), default=0)
+
+    def has_room(self, item: K, size_bytes: int, limit_bytes: int) -> bool:
+        """Whether ``item``, new or not, may have this size without raising :attr:`counted_bytes` above the limit."""
+        present_bytes = self.sizes.get(item, 0)
+        total_bytes = self.total_bytes - present_bytes + size_bytes
+        if total_bytes <= limit_bytes:
+            return True
+        largest_bytes = max(self.sizes.values(), default=0)
+        if present_bytes == largest_bytes:  # it may always grow, so reads cannot all wait for each other
+            return True
+        return total_bytes - max(largest_bytes, size_bytes) <= limit_bytes
+
+    def set(self, item: K, size_bytes: int) -> None:
+        """Add an item, or change its size."""
+        self.total_bytes += size_bytes - self.sizes.get(item, 0)
+        self.sizes[item] = size_bytes
+
+    def discard(self, item: K) -> None:
+        """Remove an item if it is there."""
+        self.total_bytes -= self.sizes.pop(item, 0)
+
+
+class _Phase(Enum):
+    """A reservation goes through these in order, and may skip any."""
+
+    WAITING = auto()
+    RUNNING = auto()
+    UNREAD = auto()
+    ENDED = auto()
+
+
+@dataclass(eq=False, slots=True)
+class Reservation:
+    """The memory of one read.
+
+    Attributes:
+        turn: None if the read has the memory that it has asked for. Otherwise it must wait for this.
+    """
+
+    pool: ReadPool
+    connection: _Connection
+    call: Call
+    wanted_bytes: int
+    phase: _Phase = _Phase.WAITING
+    turn: Deferred[None] | None = None
+
+    @property
+    def request_bytes(self) -> int:
+        """What the read holds while it waits."""
+        return _CALL_BYTES + _REQUEST_COPIES * len(self.call.message)
+
+    @property
+    def running_bytes(self) -> int:
+        """What the read holds while it runs."""
+        return self.request_bytes + self.wanted_bytes
+
+
+@dataclass(eq=False, slots=True)
+class _Connection:
+    """The reads of one connection in one pool."""
+
+    key: int
+    waiting: OrderedDict[Reservation, None] = field(default_factory=OrderedDict)
+    waiting_bytes: int = 0
+    running: int = 0
+    unread: dict[Call, Reservation] = field(default_factory=dict)
+    held: Ledger[Reservation] = field(default_factory=Ledger)  # by the running and the unread ones
+    polls: int = 0  # since the pace of the client was last judged
+    read_bytes: int = 0  # by the client, in that time
+    is_too_slow: bool = False
+
+    def has_room(self, reservation: Reservation) -> bool:
+        if self.running >= CONNECTION_READS:
+            return False
+        return self.held.has_room(reservation, reservation.running_bytes, CONNECTION_BYTES)
+
+
+class ReadPool:
+    """Memory that reads share. Connections take turns, and the reads of a connection begin in their order.
+
+    Args:
+        limit: returns the limit in bytes.
+
+    Attributes:
+        waiting_bytes: what the waiting reads hold; at most :data:`WAITING_BYTES`.
+    """
+
+    def __init__(self, clock: IReactorTime, limit: Callable[[], int]) -> None:
+        self.waiting_bytes = 0
+        self._clock = clock
+        self._limit = limit
+        self._held = Ledger[Reservation]()
+        self._connections: dict[int, _Connection] = {}
+        self._queue: dict[_Connection, None] = {}  # those with waiting reads, in the order of their turns
+        self._growing: dict[Reservation, None] = {}  # running reads that wait for more memory
+        self._is_full = False  # a read waits for the limit of the pool, not only for that of its connection
+        self._is_granting = False
+        self._timer: IDelayedCall | None = None  # runs while a response is unread
+        self._stopped = False
+
+    @property
+    def limit_bytes(self) -> int:
+        """The limit for :attr:`held_bytes`."""
+        return self._limit()
+
+    @property
+    def held_bytes(self) -> int:
+        """What running reads have reserved and what clients have not read, without the largest read."""
+        return self._held.counted_bytes
+
+    def reserve(self, call: Call, size_bytes: int) -> Reservation:
+        """Ask for the memory of a read. The caller must wait for its ``turn``, and must call :meth:`release`."""
+        key = id(call.peer)  # each connection has its own, but those of a Unix socket are equal
+        connection = self._connections.get(key)
+        if connection is None:
+            connection = self._connections[key] = _Connection(key)
+        reservation = Reservation(self, connection, call, size_bytes)
+        is_next = not (self._is_full or connection.waiting)
+        if is_next and connection.has_room(reservation) and self._has_room(reservation):
+            self._begin(reservation)
+        else:
+            self._enqueue(reservation)
+        return reservation
+
+    def grow(self, reservation: Reservation, size_bytes: int) -> None:
+        """Ask for ``size_bytes`` in all for a running read, which must then wait for its ``turn``.
+
+        The share of the connection does not apply: a running read must not wait until its own client reads.
+        """
+        if size_bytes <= reservation.wanted_bytes:
+            return
+        reservation.wanted_bytes = size_bytes
+        if self._has_room(reservation):
+            self._hold(reservation, reservation.running_bytes)
+        else:
+            reservation.turn = Deferred()
+            self._growing[reservation] = None
+            self._is_full = True
+
+    def release(self, reservation: Reservation) -> None:
+        """The read has ended, in whatever way. What its client has not read still counts."""
+        connection = reservation.connection
+        if reservation.phase is _Phase.WAITING:
+            self._dequeue(reservation)
+            self._end(reservation)
+        elif reservation.phase is _Phase.RUNNING:
+            connection.running -= 1
+            self._growing.pop(reservation, None)
+            if reservation.call.unsent_bytes and not self._stopped:
+                self._keep_unread(reservation)
+            else:
+                self._end(reservation)
+        if self._queue or self._is_full:
+            self._grant()
+
+    def stop(self) -> None:
+        """Cancel the timer, and fail the reads that wait."""
+        self._stopped = True
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+        for reservation in [each for connection in self._queue for each in connection.waiting]:
+            self._refuse(reservation, StoppedError())
+        for reservation in list(self._growing):
+            _wake(reservation, StoppedError())
+
+    # --- waiting -----------------------------------------------------------------------------------
+
+    def _enqueue(self, reservation: Reservation) -> None:
+        connection = reservation.connection
+        reservation.turn = Deferred()
+        connection.waiting[reservation] = None
+        connection.waiting_bytes += reservation.request_bytes
+        self.waiting_bytes += reservation.request_bytes
+        self._queue[connection] = None
+        while self.waiting_bytes > WAITING_BYTES:
+            # Not simply the new read, or one client could have those of all others refused.
+            busiest = max(self._queue, key=lambda each: each.waiting_bytes)
+            error = RPCError(Code.RESOURCE_EXHAUSTED, "twistedkv: too many reads are waiting; send fewer at a time")
+            self._refuse(next(reversed(busiest.waiting)), error)
+        self._grant()
+
+    def _dequeue(self, reservation: Reservation) -> None:
+        connection = reservation.connection
+        del connection.waiting[reservation]
+        connection.waiting_bytes -= reservation.request_bytes
+        self.waiting_bytes -= reservation.request_bytes
+        if not connection.waiting:
+            del self._queue[connection]
+
+    def _refuse(self, reservation: Reservation, error: KVError) -> None:
+        if reservation.phase is _Phase.WAITING and reservation.turn is not None:
+            self._dequeue(reservation)
+            self._end(reservation)
+            reservation.turn.errback(error)
+
+    def _grant(self) -> None:
+        """Give memory to the reads that wait for it, as far as there is room."""
+        if self._is_granting or self._stopped:  # a read may end at once, which leads here again
+            return
+        self._is_granting = True
+        try:
+            while self._grant_one():
+                pass
+        finally:
+            self._is_granting = False
+
+    def _grant_one(self) -> bool:
+        """Give memory to the next read; returns whether that was possible. Running reads come first."""
+        self._is_full = True
+        for reservation in self._growing:
+            if self._has_room(reservation):
+                del self._growing[reservation]
+                self._hold(reservation, reservation.running_bytes)
+                _wake(reservation)
+                return True
+        if self._growing:
+            return False
+        for connection in self._queue:
+            reservation = next(iter(connection.waiting))
+            if not connection.has_room(reservation):
+                continue
+            if not self._has_room(reservation):
+                return False  # if later reads could overtake it, the largest ones would never begin
+            self._queue[connection] = self._queue.pop(connection)
+            self._dequeue(reservation)
+            self._begin(reservation)
+            _wake(reservation)
+            return True
+        self._is_full = False
+        return False
+
+    # --- running -----------------------------------------------------------------------------------
+
+    def _has_room(self, reservation: Reservation) -> bool:
+        return self._held.has_room(reservation, reservation.running_bytes, self._limit())
+
+    def _begin(self, reservation: Reservation) -> None:
+        reservation.phase = _Phase.RUNNING
+        reservation.connection.running += 1
+        self._hold(reservation, reservation.running_bytes)
+
+    def _hold(self, reservation: Reservation, size_bytes: int) -> None:
+        self._held.set(reservation, size_bytes)
+        reservation.connection.held.set(reservation, size_bytes)
+
+    def _end(self, reservation: Reservation) -> None:
+        connection = reservation.connection
+        reservation.phase = _Phase.ENDED
+        self._held.discard(reservation)
+        connection.held.discard(reservation)
+        if not (connection.waiting or connection.held.sizes):
+            del self._connections[connection.key]
+
+    # --- unread ------------------------------------------------------------------------------------
+
+    def _keep_unread(self, reservation: Reservation) -> None:
+        call, connection = reservation.call, reservation.connection
+        earlier_part = connection.unread.get(call)
+        if earlier_part is not None:  # of a stream, which goes on only when its client has read that part
+            connection.read_bytes += connection.held.sizes[earlier_part]
+            self._end(earlier_part)
+        reservation.phase = _Phase.UNREAD
+        connection.unread[call] = reservation
+        self._hold(reservation, reservation.request_bytes + call.unsent_bytes)
+        if self._timer is None:
+            self._timer = self._clock.callLater(POLL_S, self._poll)
+
+    def _poll(self) -> None:
+        """Give other reads the memory that clients have freed, and then that of clients which are too slow."""
+        self._timer = None
+        for connection in list(self._connections.values()):
+            self._measure(connection)
+        self._grant()
+        if self._is_full:
+            self._make_room()
+        has_unread = any(connection.unread for connection in self._connections.values())
+        if has_unread and self._timer is None and not self._stopped:
+            self._timer = self._clock.callLater(POLL_S, self._poll)
+
+    def _measure(self, connection: _Connection) -> None:
+        """Note what the client has read since the last call, and judge its pace when that is due."""
+        unread_bytes = 0  # of the responses that wait only for the client
+        for call, reservation in list(connection.unread.items()):
+            unsent_bytes = call.unsent_bytes
+            size_bytes = reservation.request_bytes + unsent_bytes
+            connection.read_bytes += max(connection.held.sizes[reservation] - size_bytes, 0)
+            if not unsent_bytes:
+                del connection.unread[call]
+                self._end(reservation)
+                continue
+            self._hold(reservation, size_bytes)
+            if call.waits_for_client:
+                unread_bytes += unsent_bytes
+        connection.polls += 1
+        if connection.polls >= PACE_POLLS or not unread_bytes:
+            connection.is_too_slow = connection.read_bytes < unread_bytes * PACE_PART
+            connection.polls = 0
+            connection.read_bytes = 0
+
+    def _make_room(self) -> None:
+        """Discard the responses of clients that are too slow, the largest first, until no read waits for the pool."""
+        too_slow = [connection for connection in self._connections.values() if connection.is_too_slow]
+        for connection in sorted(too_slow, key=lambda each: each.held.total_bytes, reverse=True):
+            if not self._is_full:
+                return
+            unread, connection.unread = connection.unread, {}
+            connection.is_too_slow = False
+            for reservation in unread.values():
+                self._end(reservation)
+            for call in unread:
+                call.abandon()
+            if unread:
+                _log.warn(
+                    "discarded {count} responses that {host} reads too slowly, because other reads need the memory",
+                    count=len(unread),
+                    host=next(iter(unread)).peer.host or "a local client",
+                )
+            self._grant()
+
+
+class ReadMemory:
+    """All memory that the reads of one member may hold.
+
+    Attributes:
+        views: what each open RangeStream may keep of its revision; see :mod:`twistedkv.api.services.rangestream`.
+    """
+
+    def __init__(self, clock: IReactorTime) -> None:
+        self.small = ReadPool(clock, lambda: SMALL_READS_BYTES)
+        self.large = ReadPool(clock, lambda: LARGE_READS_BYTES)
+        self.views = Ledger[Call]()
+
+    def reserve(self, call: Call, size_bytes: int) -> Reservation:
+        """See :meth:`ReadPool.reserve`."""
+        pool = self.small if size_bytes <= SMALL_READ_BYTES else self.large
+        return pool.reserve(call, size_bytes)
+
+    def stop(self) -> None:
+        """Cancel the timers, and fail the reads that wait."""
+        self.small.stop()
+        self.large.stop()
+
+
+def _wake(reservation: Reservation, error: KVError | None = None) -> None:
+    """End the wait of a read, which may run before this returns."""
+    turn, reservation.turn = reservation.turn, None
+    if turn is None:
+        return
+    if error is None:
+        turn.callback(None)
+    else:
+        turn.errback(error)

@@ -1,0 +1,70 @@
+"""Limits the events that wait for clients which do not read, for all watch streams of a member together.
+
+A full stream holds at most one batch, which it usually shares with other streams. But each of many streams may have
+become full at another batch. Then those that have been full for the longest time are ended. Their clients lose nothing:
+they watch again from the last revision that they have received.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable
+
+from twisted.logger import Logger
+
+from twistedkv.protocols.rpc import Call
+from twistedkv.state.watch.events import Response
+
+BACKLOG_BYTES = 512 << 20
+
+_log = Logger()
+
+
+class Backlog:
+    """The responses that full streams hold. A response counts once, however many streams hold it."""
+
+    def __init__(self) -> None:
+        self._responses: dict[Call, dict[Response, None]] = {}  # in the order in which the streams became full
+        self._stream_bytes: dict[Call, int] = {}
+        self._holders = Counter[Response]()
+        self._total_bytes = 0
+
+    @property
+    def held_bytes(self) -> int:
+        """At most :data:`BACKLOG_BYTES`. The largest stream does not count, because a revision may have any size."""
+        return self._total_bytes - max(self._stream_bytes.values(), default=0)
+
+    def add(self, call: Call, responses: Iterable[Response]) -> None:
+        """A stream holds these responses until its client reads. This may end any stream, even this one."""
+        if call.done:
+            return
+        held = self._responses.setdefault(call, {})
+        size_bytes = self._stream_bytes.get(call, 0)
+        for response in responses:
+            if response in held:
+                continue
+            held[response] = None
+            size_bytes += response.size
+            self._holders[response] += 1
+            if self._holders[response] == 1:
+                self._total_bytes += response.size
+        self._stream_bytes[call] = size_bytes
+        while self._total_bytes > BACKLOG_BYTES and self.held_bytes > BACKLOG_BYTES:
+            self._abandon(next(iter(self._responses)))
+
+    def discard(self, call: Call) -> None:
+        """The client has read everything, or the stream has ended."""
+        self._stream_bytes.pop(call, None)
+        for response in self._responses.pop(call, ()):
+            self._holders[response] -= 1
+            if not self._holders[response]:
+                del self._holders[response]
+                self._total_bytes -= response.size
+
+    def _abandon(self, call: Call) -> None:
+        _log.warn(
+            "ended a watch stream that {host} does not read, because too many events are waiting for clients",
+            host=call.peer.host or "a local client",
+        )
+        self.discard(call)
+        call.abandon()

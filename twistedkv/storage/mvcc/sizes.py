@@ -1,0 +1,55 @@
+"""Estimates the memory that a read needs, before it begins.
+
+A read shares the chunks of its range with the index. But writes may replace all of them while it runs, so they count.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+
+from twistedkv.pb.rpc_pb2 import RangeRequest
+from twistedkv.slices import Steps
+from twistedkv.storage.mvcc.chunks import KEY_BYTES, PAIR_BYTES
+from twistedkv.storage.mvcc.index import Extent, KeyIndex
+from twistedkv.storage.mvcc.ranges import keys_needed
+from twistedkv.storage.mvcc.store import Store
+
+_FROZEN_CHUNK_BYTES: Final = 32  # in the lists of a frozen index, for each chunk of the store
+_KEYS_PER_ITEM: Final = 20  # measuring so many keys counts as one item of a slice
+
+
+def bytes_to_read(store: Store, requests: Iterable[RangeRequest]) -> Steps[int]:
+    """The memory for the keys of these ranges and for their responses. Old revisions count like the current one."""
+    size_bytes = 0
+    items = 0
+    for request in requests:
+        if request.count_only:
+            continue
+        if items >= store.slice.items:
+            items = 0
+            yield
+        extent = store.index.extent(request.key, request.range_end, keys_needed(request))
+        size_bytes += _bytes_to_keep(store.index, extent) + _bytes_to_respond(request, extent)
+        items += 1 + extent.keys // _KEYS_PER_ITEM
+    return size_bytes
+
+
+def bytes_to_freeze(index: KeyIndex, request: RangeRequest) -> int:
+    """The memory that a frozen store for the whole range of ``request`` may keep."""
+    return len(index.chunks) * _FROZEN_CHUNK_BYTES + _bytes_to_keep(index, index.extent(request.key, request.range_end))
+
+
+def _bytes_to_keep(index: KeyIndex, extent: Extent) -> int:
+    """The memory for the chunks with these keys, and for their pairs as far as those can be in memory."""
+    pair_bytes = extent.key_bytes + extent.value_bytes
+    return extent.keys * (KEY_BYTES + PAIR_BYTES) + extent.key_bytes + min(pair_bytes, index.resident_bytes)
+
+
+def _bytes_to_respond(request: RangeRequest, extent: Extent) -> int:
+    size_bytes = extent.keys * PAIR_BYTES + extent.key_bytes
+    if not request.keys_only:
+        size_bytes += extent.value_bytes
+    if 0 < request.limit < extent.keys:
+        return size_bytes * request.limit // extent.keys
+    return size_bytes
