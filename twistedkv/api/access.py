@@ -5,7 +5,8 @@ A client is identified by the token in its metadata. Without one, the common nam
 its gateway connects to the server with a certificate of its own. Ours calls the services directly, so the certificate
 is always the client's.
 
-Permissions for keys are checked where the keys are read, and for writes when the log entry is applied.
+Permissions for keys are checked where the keys are read (:mod:`twistedkv.api.services.reader`), and for writes when the
+log entry is applied. Calls that stay open are checked again when users or roles change: :mod:`twistedkv.api.opencalls`.
 
 Source: etcd ``server/auth/store.go`` (AuthInfoFromCtx) and ``server/etcdserver/v3_server.go``.
 """
@@ -76,13 +77,13 @@ class AccessControl:
         if access is Access.OPEN:
             return handler
         if access is Access.ADMIN:
-            return partial(self._admit, access, handler)
+            return partial(self._admit_and_handle, handler)
         callers = self._callers
 
         def checked(call: Call) -> None:
             caller = callers.get(call.head.credentials or call.peer)
             if caller is None:
-                self._admit(access, handler, call)
+                self._admit_and_handle(handler, call)
             else:
                 call.caller = caller
                 handler(call)
@@ -97,26 +98,31 @@ class AccessControl:
         """
         return self._caller(call) if self._store.enabled else NOBODY
 
-    def _admit(self, access: Access, handler: Handler, call: Call) -> None:
+    def admit(self, call: Call) -> None:
+        """Set the caller of ``call``. Raises a KVError unless it has the user or the role that the method needs."""
+        access = call.method.access
+        call.caller = self._caller(call)
+        if access is Access.ADMIN:
+            self._store.check_admin(call.caller)
+        elif not call.caller.user and access is not Access.OPTIONAL:
+            raise UserEmptyError
+
+    def _admit_and_handle(self, handler: Handler, call: Call) -> None:
         try:
-            caller = call.caller = self._caller(call)
+            self.admit(call)
         except InvalidAuthTokenError:
             index = _index_of(token_of(call))
             if index <= self.applier.applied_index:
                 raise
             # Another member has issued the token, and this one has not applied the login yet.
-            self.early_calls.add(call, index, partial(self._retry, access, handler, call))
+            self.early_calls.add(call, index, partial(self._retry, handler, call))
             return
-        if access is Access.ADMIN:
-            self._store.check_admin(caller)
-        elif not caller.user and access is not Access.OPTIONAL:
-            raise UserEmptyError
         handler(call)
 
-    def _retry(self, access: Access, handler: Handler, call: Call) -> None:
+    def _retry(self, handler: Handler, call: Call) -> None:
         if not call.done:
             try:
-                self._admit(access, handler, call)
+                self._admit_and_handle(handler, call)
             except Exception as error:
                 call.fail(error)
 

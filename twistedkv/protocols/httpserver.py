@@ -184,6 +184,11 @@ class HTTP1Connection(Protocol):
         """The size of the output, if it waits until the client reads."""
         return self._out_bytes if self._blocked else 0
 
+    @property
+    def unsent_bytes(self) -> int:
+        """How much output waits for the client to read it."""
+        return self._out_bytes if self._out else 0
+
     # --- called by the transport -------------------------------------------------------------------------------------
 
     def connectionMade(self) -> None:

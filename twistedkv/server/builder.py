@@ -30,6 +30,7 @@ from twistedkv.server.core.lifecycle import Lifecycle
 from twistedkv.server.core.proposals import Proposals, Proposer
 from twistedkv.server.core.raftdriver import RaftDriver
 from twistedkv.server.core.reactions import Reactions
+from twistedkv.server.core.readmemory import ReadMemory
 from twistedkv.server.core.reads import ReadIndexQueue
 from twistedkv.server.core.replication import Replication
 from twistedkv.server.core.watchdog import Watchdog
@@ -190,6 +191,7 @@ def build_member(
         requests.leases.stop,
         requests.hub.stop,
         host.slicer.stop,
+        requests.read_memory.stop,
     ]
     life.at_halt.append(state.database.abandon)
     return Member(host, life, state, wal, cluster, requests, reactions, raft_driver, installer)
@@ -374,4 +376,6 @@ def _build_requests(host: Host, life: Lifecycle, state: MemberState, wal: Member
     )
     reads = ReadIndexQueue(reactor, timeout_s, ids.next, life, wal.writer.ownership)
     apply_wait = ApplyWait(applier, reactor, timeout_s)
-    return Requests(ids, timeout_s, waiting, proposals, proposer, reads, apply_wait, hub, leases, quota)
+    return Requests(
+        ids, timeout_s, waiting, proposals, proposer, reads, apply_wait, hub, leases, quota, ReadMemory(reactor)
+    )

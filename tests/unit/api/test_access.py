@@ -117,7 +117,7 @@ class AccessControlTests(SynchronousTestCase):
         self.assertEqual(self.handled, [call])
 
     def test_tokens_with_an_index_that_is_never_reached(self) -> None:
-        """The oldest calls are refused at the limit, a true token still works, and calls that end leave nothing."""
+        """The oldest calls are refused at the limit, a true token still works, and nothing is kept for long."""
         self.enable()
         self.patch(earlycalls, "MAX_EARLY_BYTES", 10_000)
         calls = [self.begin(Access.KEYS, {"token": f"abc.{1_000_000 + number}"}) for number in range(5)]
@@ -125,11 +125,21 @@ class AccessControlTests(SynchronousTestCase):
         self.assertEqual([str(call.error) for call in calls[:4]], 4 * [INVALID])
         self.log_in("ann")
         self.assertEqual((self.handled, calls[-1].done), ([true_call], False))
-        calls[-1].done = True  # its client has left
+        self.member.clock.advance(earlycalls.LOGIN_WAIT_S)
         self.log_in("ann")
         self.assertEqual(
             (self.member.access.early_calls.size_bytes, len(self.member.member.requests.apply_wait)), (0, 0)
         )
+
+    def test_a_token_of_a_login_that_never_comes(self) -> None:
+        """Its calls are refused after a while, and nothing is kept for each of them."""
+        self.enable()
+        calls = [self.begin(Access.KEYS, {"token": "abc.999999"}) for _ in range(3)]
+        self.member.answer("Put", pb.PutRequest(key=b"k"), "root")
+        self.assertEqual([call.done for call in calls], [False] * 3)
+        self.assertEqual(len(self.member.member.requests.apply_wait), 1)
+        self.member.clock.advance(earlycalls.LOGIN_WAIT_S)
+        self.assertEqual([str(call.error) for call in calls], [INVALID] * 3)
 
     def test_token_is_still_unknown_after_the_wait(self) -> None:
         """If the token is still unknown, the call is refused."""
