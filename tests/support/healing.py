@@ -117,7 +117,7 @@ class Machine(Platform):
     def wall_s(self) -> float:
         return 1_800_000_000 + self.reactor.seconds()
 
-    def new_worker(self) -> Any:
+    def new_worker(self, name: str) -> Any:
         return InlineWorker()
 
     def check_ports(self, config: Config) -> None:

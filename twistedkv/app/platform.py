@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Final, TypeVar
 
 from twisted.internet.defer import Deferred
 from twisted.internet.threads import deferToThreadPool
+from twisted.python.threadpool import ThreadPool
 
 from twistedkv.app.freeports import check_ports
 from twistedkv.config.addresses import address_towards, own_addresses
@@ -38,6 +39,7 @@ if TYPE_CHECKING:
     from twistedkv.protocols.tls.layer import ClientContext, ServerContext
     from twistedkv.server.auth.tokens import Tokens
     from twistedkv.server.backup.place import Place
+    from twistedkv.server.bootstrap.founding import Founding
     from twistedkv.server.builder import MemberStorage
     from twistedkv.server.member import Member
     from twistedkv.server.parts import Host
@@ -71,13 +73,13 @@ class Platform:
 
     # --- threads -------------------------------------------------------------------------------------
 
-    def new_worker(self) -> StorageWorker:
+    def new_worker(self, name: str) -> StorageWorker:
         """A thread for blocking calls that have to keep their order. The caller starts and stops it."""
-        return StorageWorker(self.reactor)
+        return StorageWorker(self.reactor, name)
 
-    def in_thread(self, blocking: Callable[[], T]) -> Deferred[T]:
-        """Make a single blocking call on another thread."""
-        return deferToThreadPool(self.reactor, self.reactor.getThreadPool(), blocking)
+    def in_thread(self, blocking: Callable[[], T], pool: ThreadPool | None = None) -> Deferred[T]:
+        """Make a single blocking call on a thread of ``pool``, by default the reactor's."""
+        return deferToThreadPool(self.reactor, pool or self.reactor.getThreadPool(), blocking)
 
     def new_slicer(self) -> Slicer:
         """Runs large work in slices on the reactor's thread."""
@@ -125,6 +127,12 @@ class Platform:
     def check_ports(self, config: Config) -> None:
         """See :func:`twistedkv.app.freeports.check_ports`."""
         check_ports(config)
+
+    async def found_or_join(self, config: Config, client_tls: ClientContext | None) -> Founding:
+        """Ask the other members who this one is; see :func:`twistedkv.server.bootstrap.firststart.found_or_join`."""
+        from twistedkv.server.bootstrap.firststart import found_or_join
+
+        return await found_or_join(config, self.reactor, client_tls)
 
     def peers(
         self,

@@ -23,7 +23,7 @@ from twistedkv.app.platform import Platform
 from twistedkv.config.options import Config
 from twistedkv.pb.etcdserver_pb2 import Metadata
 from twistedkv.protocols.tls.layer import ClientContext, ServerContext
-from twistedkv.server.bootstrap.firststart import continue_from_database, create_wal, force_alone, found_or_join
+from twistedkv.server.bootstrap.firststart import continue_from_database, create_wal, force_alone
 from twistedkv.server.builder import MemberStorage
 from twistedkv.server.core.installer import finish_installation
 from twistedkv.server.ids import new_history
@@ -75,7 +75,7 @@ class StorageService(Service):
         preloader: KeyPreloader | None,
         while_loading: Callable[[], AbstractContextManager[None]],
     ) -> None:
-        self.worker, self.wal_worker = platform.new_worker(), platform.new_worker()
+        self.worker, self.wal_worker = platform.new_worker("database"), platform.new_worker("wal")
         self.remotes = {}
         self._config = config
         self._platform = platform
@@ -171,7 +171,7 @@ class StorageService(Service):
         founding = founding_from_database(self._config, loaded, location)
         self._check_ports()  # before founding, because the next start would ignore new options for the cluster
         if founding is None:
-            founding = await found_or_join(self._config, self._reactor, self._client_tls)
+            founding = await self._platform.found_or_join(self._config, self._client_tls)
             founding = founding._replace(history=new_history())
         self.remotes = founding.remotes
         await self.wal_worker.run(create_wal, location, founding, loaded.applied_meta)

@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING, Any
 
 from twisted.application.service import Service
 from twisted.internet.defer import Deferred
-from twisted.internet.threads import deferToThreadPool
 from twisted.logger import Logger
 
 from twistedkv.api.access import AccessControl
@@ -23,8 +22,8 @@ from twistedkv.api.v2.site import v2_site
 from twistedkv.api.v2.stats import V2Stats
 from twistedkv.app.member.ports import ClientPorts, log_failure
 from twistedkv.app.pki.files.options import tls_for_other_members
+from twistedkv.app.platform import Platform
 from twistedkv.protocols.rpc import CallObserver, ServerMethod
-from twistedkv.reactor import Reactor
 from twistedkv.server.auth.passwords import Passwords, patient_threads
 from twistedkv.server.auth.tokens import Tokens
 from twistedkv.server.member import Member
@@ -47,7 +46,7 @@ class ClientPortsService(Service):
     def __init__(
         self,
         member: Member,
-        reactor: Reactor,
+        platform: Platform,
         ports: ClientPorts,
         *,
         reconfiguration: Reconfiguration,
@@ -57,7 +56,7 @@ class ClientPortsService(Service):
         find_authors: FindAuthors | None,
         certificates: list[ServerMethod],
     ) -> None:
-        config = member.config
+        config, reactor = member.config, platform.reactor
         self.ports = ports
         self._member = member
         self._reactor = reactor
@@ -66,7 +65,7 @@ class ClientPortsService(Service):
         self._audit = audit
         self._end_sessions: Callable[[], None] = lambda: None  # of the console, which sample the members
         self._threads = patient_threads()
-        self._passwords = Passwords(partial(deferToThreadPool, reactor, self._threads), config.bcrypt_cost)
+        self._passwords = Passwords(partial(platform.in_thread, pool=self._threads), config.bcrypt_cost)
         self._access = AccessControl(
             applier=member.state.applier,
             when_applied=member.requests.apply_wait.when_applied,

@@ -70,7 +70,7 @@ async def start_member(
         process_metrics: served with the member's metrics.
     """
     reactor, monotonic, wall_time = platform.reactor, platform.monotonic_s, platform.wall_s
-    write_batch, metrics = WriteBatch(reactor), Metrics(extensive=config.metrics == EXTENSIVE)
+    write_batch, metrics = WriteBatch(reactor, platform.new_slicer()), Metrics(extensive=config.metrics == EXTENSIVE)
     if process_metrics is not None:
         metrics.include(process_metrics)
     client_tls = ServerContext(tls_for_clients(config), reactor)
@@ -172,7 +172,8 @@ async def start_member(
         metrics.include(collector)
     audit = find_authors = None
     if config.audit_log:
-        tree.add("audit-log", audit_log := AuditLogService(config.audit_log, platform.new_worker(), platform.reactor))
+        audit_log = AuditLogService(config.audit_log, platform.new_worker("audit"), reactor)
+        tree.add("audit-log", audit_log)
         audit = Audit(metrics, applier, audit_log.write, wall_time)
         find_authors = partial(audit_log.find_authors, created_s=recorded_since_s(config.data_dir) or wall_time())
     encryption, shipping, backup = data_tasks(member, new_worker=platform.new_worker, new_place=platform.backup_place)
@@ -184,7 +185,7 @@ async def start_member(
         metrics.include(shipping)
     clients = ClientPortsService(
         member,
-        reactor,
+        platform,
         ports,
         reconfiguration=reconfiguration,
         statistics=statistics,

@@ -30,9 +30,11 @@ class StorageWorker:
 
     Args:
         reactor: receives the results; :meth:`run` must be called on its thread.
+        name: of the thread.
     """
 
-    def __init__(self, reactor: IReactorFromThreads) -> None:
+    def __init__(self, reactor: IReactorFromThreads, name: str = "storage") -> None:
+        self._name = name
         self._reactor = reactor
         self._queue: SimpleQueue[Callable[[], None] | None] = SimpleQueue()
         self._thread: Thread | None = None
@@ -40,7 +42,7 @@ class StorageWorker:
     def start(self) -> None:
         """Start the thread."""
         # A daemon thread, so that the process can exit if the reactor crashes; stop() joins it.
-        self._thread = Thread(target=self._work, name="storage", daemon=True)
+        self._thread = Thread(target=self._work, name=self._name, daemon=True)
         self._thread.start()
 
     def run(self, blocking: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> Deferred[T]:

@@ -137,18 +137,18 @@ class DataTasks(NamedTuple):
 
 
 def data_tasks(
-    member: Member, *, new_worker: Callable[[], StorageWorker], new_place: Callable[[Config], Place]
+    member: Member, *, new_worker: Callable[[str], StorageWorker], new_place: Callable[[Config], Place]
 ) -> DataTasks:
     """Create the tasks for encryption and backups. Each gets its own thread, and its own connection to the place."""
     config = member.config
     backup = shipping = encryption = None
     if config.backup_dir:
-        backup = _auto_backup(member, new_place(config), new_worker())
-        shipping = _shipper(member, new_place(config), new_worker(), check_snapshot=backup.check_changes)
+        backup = _auto_backup(member, new_place(config), new_worker("backup"))
+        shipping = _shipper(member, new_place(config), new_worker("shipping"), check_snapshot=backup.check_changes)
     backend = member.state.database.backend
     if isinstance(backend, EncryptedBackend):
         on_changed = backup.key_changed if backup is not None else lambda key: None
-        encryption = _key_changer(member, backend, new_worker(), on_changed)
+        encryption = _key_changer(member, backend, new_worker("keys"), on_changed)
     return DataTasks(encryption, shipping, backup)
 
 

@@ -48,5 +48,5 @@ class MemoryPlace:
 def tasks_of(station: Station, place: Place | None = None) -> DataTasks:
     """The tasks of a running member, not started yet. Each has a HeldWorker. The default place is ``--backup-dir``."""
     return data_tasks(
-        station.member, new_worker=HeldWorker, new_place=lambda config: place or place_at(config.backup_dir)
+        station.member, new_worker=lambda _: HeldWorker(), new_place=lambda config: place or place_at(config.backup_dir)
     )
