@@ -42,7 +42,7 @@ from twistedkv.state.v2.errors import V2Error
 from twistedkv.state.v2.events import V2Event
 from twistedkv.state.v2.large import is_large
 from twistedkv.state.v2.requests import ValueSet, decode_entry
-from twistedkv.storage.backend import BackendError, DatabaseUnavailableError
+from twistedkv.storage.backend import BackendError, DatabaseUnavailableError, UnreadableError
 from twistedkv.storage.mvcc.fetching import Query
 from twistedkv.turns import Slicer
 from twistedkv.waiting.repeatederror import RepeatedError
@@ -333,11 +333,11 @@ class ApplyQueue:
         return (yield Deferred.fromCoroutine(self._ask_until_answered(query, is_needed)))
 
     async def _ask_until_answered(self, query: Query, is_needed: Callable[[], bool]) -> Any:
-        """Wait while the database's server is down. An entry must not fail, because other members apply it."""
+        """Wait while the database or its disk is away. An entry must not fail, because other members apply it."""
         while is_needed():
             try:
                 answer = await self.database.ask(query)
-            except DatabaseUnavailableError as error:
+            except (DatabaseUnavailableError, UnreadableError) as error:
                 if self._outage.is_new(error):
                     _log.error("cannot apply changes until the database is back: {error}", error=error)
                 await deferLater(self.clock, RETRY_S)

@@ -44,7 +44,7 @@ from twistedkv.state.operations import Transaction
 from twistedkv.state.responses import ApplyResult
 from twistedkv.state.v2.errors import V2Error
 from twistedkv.state.v2.requests import ValueSet, encode_entry
-from twistedkv.storage.backend import BackendError, Bucket, DatabaseUnavailableError
+from twistedkv.storage.backend import BackendError, Bucket, DatabaseUnavailableError, UnreadableError
 from twistedkv.storage.memory import MemoryBackend
 from twistedkv.storage.mvcc.index import KeyIndex
 from twistedkv.storage.mvcc.store import Store
@@ -327,6 +327,20 @@ class ApplyingTests(SynchronousTestCase):
             patch.restore()
         self.clock.advance(RETRY_S)
         self.assertEqual(([answer.revision for answer in answers], self.failures), ([4, 5], []))
+
+    def test_a_read_error(self) -> None:
+        """An entry whose data the disk fails to read waits, too, instead of stopping the member."""
+        self.apply(self.put(), self.put())
+
+        def fail(*_: Any) -> Any:
+            raise UnreadableError("input/output error")
+
+        patches = [self.patch(self.backend, name, fail) for name in ("rows", "range_at")]
+        (answer,) = self.apply(self.request(txn=READ_OLD))
+        for patch in patches:
+            patch.restore()
+        self.clock.advance(RETRY_S)
+        self.assertEqual((answer.revision, self.failures), (4, []))
 
     def test_a_response_that_nobody_waits_for_any_more(self) -> None:
         """Once its request has timed out, it no longer holds up later entries, not even during an outage."""
