@@ -9,12 +9,13 @@ from collections.abc import Awaitable, Callable
 from typing import Final, NamedTuple, TypeVar
 from urllib.parse import unquote
 
-from twisted.internet.defer import CancelledError, Deferred, gatherResults
+from twisted.internet.defer import CancelledError, Deferred
 from twisted.logger import Logger
 
 from twistedkv.protocols.http import PAGE_NOT_FOUND, Answer, error_text, not_allowed
 from twistedkv.protocols.peer.interfaces import HeaderFields, Reply
 from twistedkv.server.parts import Cluster
+from twistedkv.waiting.deferreds import all_of
 
 MAX_BODY_BYTES: Final = 64 * 1024  # a request has about 20 bytes
 
@@ -79,5 +80,5 @@ async def ask_others(
             if cluster.peers.active_since(member_id) is not None:  # otherwise, the loss of its streams was logged
                 _log.warn("no answer from member {peer:x} at {path}: {error!r}", peer=member_id, path=path, error=error)
 
-    await gatherResults([Deferred.fromCoroutine(ask(each)) for each in cluster.other_ids()], consumeErrors=True)
+    await all_of([Deferred.fromCoroutine(ask(each)) for each in cluster.other_ids()])
     return answers

@@ -1,10 +1,11 @@
-"""Many callers that wait for one event, and one caller that waits for the first of many events."""
+"""Many callers that wait for one event, and one caller that waits for many events."""
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Any, Generic, TypeVar
 
-from twisted.internet.defer import Deferred, DeferredList, FirstError
+from twisted.internet.defer import Deferred, DeferredList, FirstError, gatherResults
 from twisted.python.failure import Failure
 
 T = TypeVar("T")
@@ -35,6 +36,14 @@ class DeferredGroup(Generic[T]):
         if waiting in self._waiting:
             del self._waiting[waiting]
             waiting.callback(result)
+
+
+async def all_of(waiting: Sequence[Deferred[T]]) -> list[T]:
+    """Wait for all results. Unlike ``gatherResults``, it raises the first error itself, also that of a cancellation."""
+    try:
+        return await gatherResults(waiting, consumeErrors=True)
+    except FirstError as error:
+        error.subFailure.raiseException()
 
 
 async def first_of(*waiting: Deferred[Any]) -> int:

@@ -1,9 +1,9 @@
 """Tests for groups of Deferreds."""
 
-from twisted.internet.defer import CancelledError
+from twisted.internet.defer import CancelledError, Deferred, succeed
 from twisted.trial.unittest import SynchronousTestCase
 
-from twistedkv.waiting.deferreds import DeferredGroup
+from twistedkv.waiting.deferreds import DeferredGroup, all_of
 
 
 class DeferredGroupTests(SynchronousTestCase):
@@ -17,3 +17,18 @@ class DeferredGroupTests(SynchronousTestCase):
         self.assertEqual((self.successResultOf(third), len(group)), (1, 1))
         group.fire(2)
         self.assertEqual((self.successResultOf(first), len(group)), (2, 0))
+
+
+class AllOfTests(SynchronousTestCase):
+    def test_results(self) -> None:
+        """They are in the order of the Deferreds, whenever those fire."""
+        late = Deferred()
+        results = Deferred.fromCoroutine(all_of([late, succeed(2)]))
+        late.callback(1)
+        self.assertEqual(self.successResultOf(results), [1, 2])
+
+    def test_cancellation(self) -> None:
+        """The caller sees it as a cancellation. A member that is stopped while it starts relies on that."""
+        results = Deferred.fromCoroutine(all_of([Deferred(), Deferred()]))
+        results.cancel()
+        self.failureResultOf(results, CancelledError)

@@ -14,7 +14,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Final, TypeVar
 
-from twisted.internet.defer import CancelledError, Deferred, FirstError, gatherResults
+from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.interfaces import IResolver
 from twisted.logger import Logger
 
@@ -46,6 +46,7 @@ from twistedkv.server.bootstrap.founding import (
 from twistedkv.state.cluster.members import Membership
 from twistedkv.storage.wal.base import DurableWAL, WALLocation
 from twistedkv.storage.wal.format import Recovered
+from twistedkv.waiting.deferreds import all_of
 
 ANSWER_TIMEOUT_S: Final = 3.0
 
@@ -198,11 +199,7 @@ async def _survey(dialler: Dialler, urls: Sequence[Url], everything: bool) -> li
     Args:
         everything: whether to ask for more than the members; needed to join their cluster.
     """
-    asking = [Deferred.fromCoroutine(_ask_all(dialler, url, everything)) for url in urls]
-    try:
-        answers = await gatherResults(asking, consumeErrors=True)
-    except FirstError as error:  # only because this was cancelled
-        error.subFailure.raiseException()
+    answers = await all_of([Deferred.fromCoroutine(_ask_all(dialler, url, everything)) for url in urls])
     return [each for each in answers if each is not None]
 
 
