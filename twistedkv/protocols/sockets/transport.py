@@ -350,6 +350,8 @@ class DirectTransport(Protocol):
         self._state = MOVES[self._state][CLOSED if OPEN <= self._state <= CLOSED else LOST]
 
     def _finish(self) -> None:
+        if self._closing is not None:
+            return  # a second timer would take the place of this one, which nobody could cancel then
         self._close()
         self._stop_reading()
         if self._write_some is None:

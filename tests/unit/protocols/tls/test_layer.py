@@ -58,6 +58,19 @@ class TLSCase(SynchronousTestCase):
         return protocol.transport
 
 
+class LateGoodbyeTests(TLSCase):
+    def test_last_data_with_close_notify(self) -> None:
+        """If the data makes the protocol close gently, the close_notify behind it leaves no timer behind."""
+        wire = self.connect()
+        server = self.outgoing(self.server)
+        self.patch(self.server, "dataReceived", lambda _: server.lose_gently())
+        self.patch(server.transport, "loseWriteConnection", lambda: None)
+        self.outgoing(self.client).write(b"last words")
+        self.outgoing(self.client).loseConnection()
+        wire.pump()
+        self.assertEqual(self.reactor.getDelayedCalls(), [])
+
+
 class HandshakeTests(TLSCase):
     def test_both_ends_know_each_other(self) -> None:
         """After the handshake the server knows the client's common name, and both know the protocol."""
