@@ -164,6 +164,7 @@ class Machine(Platform):
             monotonic_s=self.monotonic_s,
             wall_s=self.wall_s,
             slicer=self.new_slicer(),
+            random=self.random,
         )
         tokens = open_tokens(config.auth_token, config.auth_token_ttl_s, self.monotonic_s, self.wall_s)
         member = self.build_member(host, storage.contents, tokens)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, suppress
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from twisted.application.service import Service
@@ -34,7 +34,7 @@ from twistedkv.storage.capabilities import Capabilities
 from twistedkv.storage.encryption.database import encrypted
 from twistedkv.storage.encryption.sources import keyring_of
 from twistedkv.storage.keyring import Keyring
-from twistedkv.storage.wal.base import DurableWAL, WALLocation
+from twistedkv.storage.wal.base import DiskFullError, DurableWAL, WALLocation
 from twistedkv.storage.wal.directory import WALDirectory
 from twistedkv.storage.wal.files import Recovered
 
@@ -112,7 +112,8 @@ class StorageService(Service):
     async def _close(self) -> None:
         try:
             if self._wal is not None:
-                await self.wal_worker.run(self._wal.close)
+                with suppress(DiskFullError):  # it is closed all the same, and lacks only a commit index
+                    await self.wal_worker.run(self._wal.close)
         finally:
             try:
                 self._capabilities.interrupt()

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from typing import Final
 
+from twisted.internet.defer import TimeoutError
 from twisted.logger import Logger
 
 from twistedkv.app.platform import Platform
@@ -13,8 +15,12 @@ from twistedkv.raft import confchange
 from twistedkv.raft.confchange import Configuration
 from twistedkv.raft.messages import EntryType
 from twistedkv.server.backup.archive import Archive
+from twistedkv.server.backup.names import Backup
+from twistedkv.server.backup.place import BackupError
 from twistedkv.storage.keyring import Keyring
 from twistedkv.storage.wal.format import Recovered
+
+LISTING_S: Final = 5.0
 
 _log = Logger()
 
@@ -29,19 +35,28 @@ def has_other_voters(wal: Recovered) -> bool:
     return bool(configuration.all_voters - {Metadata.FromString(wal.metadata).NodeID})
 
 
-def how_to_restore(config: Config, platform: Platform, keyring: Keyring | None, wal: Recovered) -> str:
-    """The end of a sentence that names the backup to restore. Blocks."""
+async def how_to_restore(config: Config, platform: Platform, keyring: Keyring | None, wal: Recovered) -> str:
+    """The end of a sentence that names the backup to restore."""
     if not config.backup_dir:
         return "restore your newest backup with `tkv snapshot restore`; this member makes none without --backup-dir"
     cluster_id = Metadata.FromString(wal.metadata).ClusterID
-    newest = ""
-    try:
-        backups = Archive(platform.backup_place(config), keyring=keyring).backups()
-        own = [backup for backup in backups if int(backup.cluster, 16) == cluster_id]
-        if own:
-            newest = f", whose newest snapshot is {own[-1].name}"
-    except Exception as error:  # of a directory or a bucket; the advice matters more
-        _log.warn("cannot list the backups: {error}", error=error)
+    own = [backup for backup in await _list_backups(config, platform, keyring) if int(backup.cluster, 16) == cluster_id]
+    newest = f", whose newest snapshot is {own[-1].name}" if own else ""
     command = f"tkv snapshot restore {config.backup_dir} --data-dir={config.data_dir} --name={config.name}"
     steps = f"move the data directory aside, run `{command}` with this member's options for keys, storage and peer URLs"
     return f"restore the backup in {config.backup_dir}{newest}: {steps}, and copy pki back"
+
+
+async def _list_backups(config: Config, platform: Platform, keyring: Keyring | None) -> list[Backup]:
+    """Empty if the place fails or hangs. It may be on the same storage as the database, and healing has to go on."""
+    worker = platform.new_worker("backup")
+    worker.start()
+    try:
+        listing = worker.run(lambda: Archive(platform.backup_place(config), keyring).backups())
+        return await listing.addTimeout(LISTING_S, platform.reactor)
+    except (BackupError, TimeoutError) as error:
+        reason = f"no answer for {LISTING_S:g} s" if isinstance(error, TimeoutError) else error
+        _log.warn("cannot list the backups: {reason}", reason=reason)
+        return []
+    finally:
+        worker.stop()  # without waiting for it

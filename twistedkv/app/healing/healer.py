@@ -305,7 +305,7 @@ class Healer:
         return True
 
     async def _advice(self) -> str:
-        return await self.worker.run(how_to_restore, self.config, self.platform, self.keyring, self.recovered)
+        return await how_to_restore(self.config, self.platform, self.keyring, self.recovered)
 
     # --- replacing -------------------------------------------------------------------------------------
 

@@ -9,6 +9,8 @@ from pathlib import Path
 from tests.support.encryption import OLD, write_keys
 from tests.support.flips import flip_text
 from tests.support.healing import SHORT_LOG, HealingCase, Machine
+from tests.support.station import HeldWorker
+from tests.support.workers import InlineWorker
 from twistedkv.app.healing import healer, state
 from twistedkv.app.healing.note import NOTE_NAME
 from twistedkv.storage.backend import BackendError, DamagedError, DatabaseUnavailableError, UnreadableError
@@ -138,6 +140,17 @@ class DamageTests(HealingCase):
         self.run_for(healer.PATIENCE_S + 10, step_s=2)
         self.assertIn("tkv snapshot restore", str(self.successResultOf(failed)))
         self.assertEqual(machine.replacements, 0)
+
+    def test_backups_that_hang(self) -> None:
+        """The advice names the newest backup, but a place that does not answer keeps nobody from serving again."""
+        (machine,) = self.cluster(1, {**SHORT_LOG, "backup-dir": self.mktemp()})
+        hanging = HeldWorker()
+        hanging.held = True
+        self.patch(machine, "new_worker", lambda name: hanging if name == "backup" else InlineWorker())
+        machine.fail_reads(MALFORMED, is_passing=True)
+        self.until(lambda: hanging.queue)
+        machine.read_error = None
+        self.assert_whole()
 
     def test_stop_while_waiting(self) -> None:
         """Members that wait for a leader stop at once, and leave nothing running."""
