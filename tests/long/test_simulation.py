@@ -8,28 +8,38 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.long import scaled
-from tests.simulation import sabotage
-from tests.simulation.network import PERFECT
-from tests.simulation.observed import Parts
+from tests.simulation import ordeals, sabotage
+from tests.simulation.__main__ import try_seed
+from tests.simulation.checks.truth import Violation
+from tests.simulation.faults import KINDS
+from tests.simulation.machines.network import PERFECT
+from tests.simulation.machines.observed import Parts
+from tests.simulation.plan import ALL_FEATURES
 from tests.simulation.seedscase import SeedsCase
-from tests.simulation.truth import Violation
 from tests.simulation.world import TRACE_LINES, World, run_seed, scratch
 
 _SEEDS = range(10, 10 + scaled(90))
 # Any change of the server changes what a seed does. There are enough for faults that only one run in 25 shows.
 _SABOTAGE_SEEDS = range(400)
+_PLAIN = {**dict.fromkeys(ALL_FEATURES, False), "ordeal": "", "v2_clients": 0}
 
 
 class ManySeedsTests(SeedsCase):
     """Several tests, so that several processes can share the work."""
 
     def test_even_seeds(self) -> None:
-        """The same guarantees as in the short simulation hold."""
-        self.simulate(_SEEDS[::2])
+        """The same guarantees as in the short simulation hold, and all kinds of faults happen."""
+        worlds = self.simulate(_SEEDS[::2])
+        self.assertLessEqual(set(KINDS), set().union(*(each.faults_met for each in worlds)), "add seeds")
 
     def test_odd_seeds(self) -> None:
         """The same with the other half of the seeds."""
         self.simulate(_SEEDS[1::2])
+
+    def test_ordeals(self) -> None:
+        """A healthy majority makes progress during each kind of ordeal."""
+        for ordeal in ordeals.KINDS:
+            self.simulate(range(3), ordeal=ordeal, size=3, chaos_s=10.0)
 
     def test_leases_on_slow_disks(self) -> None:
         """A lease can be renewed as soon as its grant is acknowledged, even if the leader has the slowest disk."""
@@ -59,7 +69,7 @@ class SabotageTests(SynchronousTestCase):
         for seed in _SABOTAGE_SEEDS:
             try:
                 with scratch() as directory:
-                    run_seed(seed, Path(directory), parts, v2_clients=0, **plan)
+                    run_seed(seed, Path(directory), parts, **{**_PLAIN, **plan})
             except Violation as violation:
                 return str(violation)
             finally:
@@ -81,7 +91,7 @@ class SabotageTests(SynchronousTestCase):
     def test_a_failed_sync_that_is_retried(self) -> None:
         """A member that continues after a failed sync truncates its log, although the database lacks the entries."""
         text = self.caught(sabotage.RETRIES_A_FAILED_SYNC, faults=("broken database", "kill"), snapshot_count=10)
-        self.assertIn(" has a database at ", text.splitlines()[-1])
+        self.assertIn("is too old", text.splitlines()[-1])
 
     def test_a_forgotten_vote(self) -> None:
         """A member that does not store its vote can vote twice in a term if it restarts in between."""
@@ -110,3 +120,44 @@ class SabotageTests(SynchronousTestCase):
         more = {"quality": PERFECT, "deadly_votes": False}
         text = self.caught(sabotage.RENEWS_WITHOUT_ASKING, faults=("isolate", "pause"), **plan, **more)
         self.assertIn("before its time", text.splitlines()[-1])
+
+
+class LackingSafeguardTests(SynchronousTestCase):
+    """Without one of the member's safeguards, the simulation fails within 200 seeds. The plans are the usual ones."""
+
+    def assert_noticed(self, safeguard: str, symptom: str) -> None:
+        for seed in range(200):
+            outcome = try_seed(seed, without=safeguard)
+            self.flushLoggedErrors()
+            if outcome.has_failed:
+                self.assertRegex(outcome.summary, symptom)
+                return
+        self.fail(f"200 seeds have passed without {safeguard}")
+
+    def test_late_permission_check(self) -> None:
+        """A read that is only checked on arrival returns what was written after its user was shut out."""
+        self.assert_noticed("late-permission-check", "has lost its permission")
+
+    def test_revocation_beside_browsers(self) -> None:
+        """If a browser ends the check of connections, a revoked client stays."""
+        self.assert_noticed("revocation-beside-browsers", "is revoked")
+
+    def test_handover(self) -> None:
+        """A leader that is stuck holds up the cluster."""
+        self.assert_noticed("handover", "no progress|does not expire")
+
+    def test_limit_of_reads(self) -> None:
+        """Clients that do not read fill the memory."""
+        self.assert_noticed("limit-of-reads", "bytes of (small|large) reads|unread events")
+
+    def test_limit_of_the_log(self) -> None:
+        """A member that cannot apply grows with the cluster's writes."""
+        self.assert_noticed("limit-of-the-log", "unapplied entries")
+
+    def test_limit_of_v2_events(self) -> None:
+        """The history of the v2 API grows with its values."""
+        self.assert_noticed("limit-of-v2-events", "v2 events")
+
+    def test_second_look(self) -> None:
+        """Members that believe a passing error in their databases do not come back."""
+        self.assert_noticed("second-look", "does not serve")

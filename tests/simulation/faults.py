@@ -1,4 +1,8 @@
-"""Random faults: crashes, power failures, pauses, partitions, and slow, full, broken or corrupting disks."""
+"""Random faults, each of which lasts a few seconds at most.
+
+Processes crash, pause or lose their power. The network is cut. Logs, databases and the bucket are slow, hang or fail,
+on one machine or on all at once. Data is damaged, and clocks jump.
+"""
 
 from __future__ import annotations
 
@@ -6,16 +10,23 @@ from collections.abc import Callable
 from random import Random
 from typing import Any, Protocol
 
-from tests.simulation.machine import Machine
-from tests.simulation.network import SimulatedNetwork
+from tests.simulation.checks.truth import Truth
+from tests.simulation.machines.condition import Device
+from tests.simulation.machines.machine import Machine
+from tests.simulation.machines.network import SimulatedNetwork
+from twistedkv.app.data.urls import recorded_storage
 
 LONGEST_S = 6.0  # maximum duration of a fault
+_YEAR_S = 365 * 86_400
+CLOCK_JUMPS_S = (-3 * _YEAR_S, -600, 300, 2 * _YEAR_S, 12 * _YEAR_S)
 
 
 class DisturbedCluster(Protocol):
     """The cluster to disturb; see :class:`tests.simulation.world.World`."""
 
     clock: Any
+    plan: Any
+    truth: Truth
     random: Random
     network: SimulatedNetwork
     machines: dict[int, Machine]
@@ -61,18 +72,18 @@ class Faults:
         self._rest()
 
 
-def heal(cluster: DisturbedCluster) -> None:
-    """Repair the network and all disks."""
+def repair_all(cluster: DisturbedCluster) -> None:
+    """Repair the network, and all devices and clocks."""
     cluster.network.heal()
     for machine in cluster.machines.values():
-        machine.heal()
+        machine.repair()
 
 
 def _some(cluster: DisturbedCluster) -> list[Machine]:
     """Choose one or two machines; leaders are preferred."""
     random = cluster.random
     machines = [machine for machine in cluster.machines.values() if not machine.retired]
-    leading = [machine for machine in machines if machine.member is not None and machine.member.is_leader]
+    leading = [machine for machine in machines if machine.leads]
     if leading and random.random() < 0.4:
         return leading
     return random.sample(machines, min(len(machines), random.choice([1, 1, 1, 2])))
@@ -110,8 +121,7 @@ def _stop(cluster: DisturbedCluster) -> None:
 def _rivals(cluster: DisturbedCluster) -> None:
     """Restart the leader, and let two other members, which may not reach each other, start elections."""
     random = cluster.random
-    leading = [machine for machine in cluster.machines.values() if machine.member is not None]
-    leading = [machine for machine in leading if machine.member is not None and machine.member.is_leader]
+    leading = [machine for machine in cluster.machines.values() if machine.leads]
     others = [machine for machine in cluster.machines.values() if machine not in leading and not machine.retired]
     for machine in leading:
         machine.kill(power_cut=True)
@@ -129,7 +139,7 @@ def _rivals(cluster: DisturbedCluster) -> None:
 def _campaign(machine: Machine) -> None:
     """Make a member start an election, as after a time without heartbeats."""
     member = machine.member
-    if member is not None and not member.stopped:
+    if member is not None and machine.serves:
         member.wal.node.campaign()
         member.life.wake()
 
@@ -175,24 +185,27 @@ def _cut_some(cluster: DisturbedCluster) -> None:
     _later(cluster, cluster.network.heal)
 
 
-def _slow_log(cluster: DisturbedCluster) -> None:
-    for machine in _some(cluster):
-        machine.condition.log_sync_s = cluster.random.choice([0.005, 0.03, 0.3])
-        _take(machine)
-        _later(cluster, machine.heal)
+def _some_or_all(cluster: DisturbedCluster) -> list[Machine]:
+    """Like :func:`_some`, but sometimes all machines, as if they shared their storage."""
+    return list(cluster.machines.values()) if cluster.random.random() < 0.25 else _some(cluster)
 
 
-def _full_log(cluster: DisturbedCluster) -> None:
-    for machine in _some(cluster):
-        machine.condition.log_full = True
-        _take(machine)
-        _later(cluster, machine.heal)
+def _device(name: str, attribute: str, *choices: Any) -> Callable[[DisturbedCluster], None]:
+    """A fault that sets an attribute of a :class:`~tests.simulation.machines.condition.Device` for a while."""
+
+    def cause(cluster: DisturbedCluster) -> None:
+        value = cluster.random.choice(choices)
+        for machine in _some_or_all(cluster):
+            device = getattr(machine.condition, name)
+            setattr(device, attribute, value)
+            _later(cluster, setattr, device, attribute, getattr(Device, attribute))
+
+    return cause
 
 
 def _broken_log(cluster: DisturbedCluster) -> None:
     for machine in _some(cluster):
         machine.break_log()
-        _later(cluster, machine.start)
 
 
 def _flipped_bit(cluster: DisturbedCluster) -> None:
@@ -207,22 +220,54 @@ def _broken_database(cluster: DisturbedCluster) -> None:
         machine.break_database()
 
 
-def _slow_database(cluster: DisturbedCluster) -> None:
-    for machine in _some(cluster):
-        machine.condition.database_s = cluster.random.choice([0.02, 0.2, 1.0])
-        _later(cluster, machine.heal)
+def _changed_row(cluster: DisturbedCluster) -> None:
+    for machine in _fragile(cluster):
+        machine.was_damaged = True
+        machine.database.change_a_row(cluster.random)
 
 
-def _refusing_database(cluster: DisturbedCluster) -> None:
-    for machine in _some(cluster):
-        machine.condition.database_refuses = True
-        _take(machine)
-        _later(cluster, machine.heal)
+def _lost_database(cluster: DisturbedCluster) -> None:
+    """Destroy one database, or, while the members stay the same, all but one."""
+    victims = _fragile(cluster)
+    if victims and not cluster.plan.reconfigures and cluster.random.random() < 0.3:
+        spared = _keeper_of_the_data(cluster, victims)
+        victims = [machine for machine in cluster.machines.values() if machine is not spared and _has_run(machine)]
+    for machine in victims:
+        machine.kill(power_cut=False)
+        machine.was_damaged = True
+        machine.database.lose(cluster.random)
+        _later(cluster, machine.start)
 
 
-def _take(machine: Machine) -> None:
-    if machine.process is not None:
-        machine.process.take_condition()
+def _fragile(cluster: DisturbedCluster) -> list[Machine]:
+    """The first machine, if another one has all data. Damage can go unnoticed for long, so only this one gets any."""
+    first = next(iter(cluster.machines.values()))
+    return [first] if _has_run(first) and _keeper_of_the_data(cluster, [first]) else []
+
+
+def _keeper_of_the_data(cluster: DisturbedCluster, victims: list[Machine]) -> Machine | None:
+    """Another voter that has applied all entries."""
+    for voter in cluster.truth.membership.voters():
+        machine = cluster.machines.get(voter.id)
+        is_candidate = machine is not None and machine.serves and machine not in victims
+        if is_candidate and machine.member.state.applier.applied_index == cluster.truth.last:
+            return machine
+    return None
+
+
+def _has_run(machine: Machine) -> bool:
+    """Whether its member knows that the database is its own. Until then, it does not dare to replace it."""
+    return recorded_storage(machine.config.data_dir) is not None
+
+
+def _clock_jumps(cluster: DisturbedCluster) -> None:
+    offset_s = cluster.random.choice(CLOCK_JUMPS_S)
+    for machine in _some_or_all(cluster):
+        machine.set_clock(offset_s)
+        if cluster.random.random() < 0.3:  # as a machine that boots with a wrong clock
+            machine.kill(power_cut=True)
+            machine.start_soon()
+        _later(cluster, machine.set_clock, 0.0)
 
 
 KINDS: dict[str, Callable[[DisturbedCluster], None]] = {
@@ -235,11 +280,22 @@ KINDS: dict[str, Callable[[DisturbedCluster], None]] = {
     "isolate": _isolate,
     "split": _split,
     "cut some": _cut_some,
-    "slow log": _slow_log,
-    "full log": _full_log,
+    "slow log": _device("log", "delay_s", 0.005, 0.03, 0.3),
+    "hung log": _device("log", "hangs", True),
+    "full log": _device("log", "refuses_writes", True),
     "broken log": _broken_log,
     "flipped bit": _flipped_bit,
+    "slow database": _device("database", "delay_s", 0.02, 0.2, 1.0),
+    "hung database": _device("database", "hangs", True),
+    "refusing database": _device("database", "refuses_writes", True),
+    "unreadable database": _device("database", "fails_reads", True),
+    "garbled reads": _device("database", "garbles_reads", True),
+    "changed row": _changed_row,
+    "lost database": _lost_database,
     "broken database": _broken_database,
-    "slow database": _slow_database,
-    "refusing database": _refusing_database,
+    "slow bucket": _device("bucket", "delay_s", 0.1, 1.0),
+    "hung bucket": _device("bucket", "hangs", True),
+    "refusing bucket": _device("bucket", "refuses_writes", True),
+    "unreadable bucket": _device("bucket", "fails_reads", True),
+    "clock jumps": _clock_jumps,
 }

@@ -5,8 +5,11 @@ from __future__ import annotations
 from dataclasses import dataclass
 from random import Random
 
+from tests.simulation import ordeals
 from tests.simulation.faults import KINDS
-from tests.simulation.network import Quality
+from tests.simulation.machines.network import Quality
+
+ALL_FEATURES = {"sqlite": True, "encryption": True, "backups": True, "users": True, "certificates": True, "replicas": 1}
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,14 +36,25 @@ class SimulationPlan:
     watchers: int
     owners: int
     v2_clients: int
-    replicas: int = 0  # the first members that are added are replicas
+    replicas: int  # the first members that are added are replicas
+    ordeal: str  # a key of tests.simulation.ordeals.KINDS; empty for none
+    sqlite: bool  # the real database, with checksums; otherwise one in memory
+    encryption: bool  # with changes of the key
+    backups: bool
+    users: bool
+    certificates: bool  # with invitations, revocations and a new CA
+
+    @property
+    def features(self) -> list[str]:
+        """The names of the features that are switched on."""
+        return [name for name in ALL_FEATURES if getattr(self, name)]
 
     @classmethod
     def draw(cls, random: Random) -> SimulationPlan:
         """Choose random parameters."""
         bad = random.choice([0.0, 0.3, 1.0])
         return cls(
-            size=random.choice([3, 3, 5]),
+            size=random.choice([1, 3, 3, 3, 3, 3, 5, 5]),
             chaos_s=random.uniform(15, 25),
             clients=random.choice([2, 4]),
             keys=random.choice([1, 3, 5]),
@@ -58,7 +72,7 @@ class SimulationPlan:
                 snapshots_cut=random.choice([0.0, 0.3]),
                 snapshots_damaged=random.choice([0.0, 0.3]),
             ),
-            faults=tuple(kind for kind in KINDS if random.random() < 0.6),
+            faults=tuple(kind for kind in KINDS if random.random() < 0.5),
             fault_pause_s=random.choice([0.7, 1.5, 4.0]),
             deadly_votes=random.random() < 0.3,
             pre_vote=random.random() < 0.7,
@@ -68,4 +82,11 @@ class SimulationPlan:
             watchers=random.choice([1, 3]),
             owners=random.choice([0, 1, 3]),
             v2_clients=random.choice([0, 0, 1, 2]),
+            replicas=random.choice([0, 0, 0, 1, 2]),
+            ordeal=random.choice(list(ordeals.KINDS)) if random.random() < 0.4 else "",
+            sqlite=random.random() < 0.3,
+            encryption=random.random() < 0.35,
+            backups=random.random() < 0.4,
+            users=random.random() < 0.4,
+            certificates=random.random() < 0.25,
         )

@@ -2,16 +2,31 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from copy import copy
+from functools import partial
+from itertools import takewhile
+from typing import Any
 
-from tests.simulation.observed import ObservedLog, ObservedReactions, Parts
+from twisted.python.monkey import MonkeyPatcher
+
+from tests.simulation.machines.observed import ObservedLog, ObservedReactions, Parts
+from twistedkv.api.opencalls import OpenCalls
+from twistedkv.api.services.reader import Reader
+from twistedkv.app.healing.examination import Finding, Verdict
+from twistedkv.app.healing.healer import Healer
+from twistedkv.protocols.tls.revocation import RevocationWatch
 from twistedkv.raft.messages import Entry, HardState, Role, SnapshotMeta
 from twistedkv.raft.node import RaftNode
+from twistedkv.raft.state import RaftState, Stuck
 from twistedkv.server.core.leaseclock import LeaseClock
+from twistedkv.server.core.readmemory import Ledger
 from twistedkv.server.core.reads import ReadIndexQueue
+from twistedkv.server.core.watchdog import Watchdog
 from twistedkv.server.watch.hub import WatchHub
 from twistedkv.state.apply import Loaded
-from twistedkv.storage.backend import BackendError
+from twistedkv.state.v2.history import V2History
+from twistedkv.storage.backend import BackendError, DamagedError
 from twistedkv.storage.wal.files import WAL, Recovered
 
 
@@ -112,3 +127,43 @@ RETRIES_A_FAILED_SYNC = Parts(sync_error=BackendError)
 READS_WITHOUT_ASKING = Parts(reactions=HastyReader)
 HIDES_WHAT_A_SNAPSHOT_BROUGHT = Parts(reactions=SilentMember)
 RENEWS_WITHOUT_ASKING = Parts(reactions=CertainMember)
+
+
+# --- members that lack one safeguard; any plan may show that ---------------------------------------------------------
+
+_check, _read = Reader.check, Reader.read
+
+
+def _read_as_checked_on_arrival(reader: Reader, call: Any, ranges: Any, begin: Any) -> Any:
+    _check(reader, call, ranges)
+    careless = copy(reader)
+    careless.check = lambda *_: None
+    return _read(careless, call, ranges, begin)
+
+
+def _enforce_until_a_browser(watch: RevocationWatch, rules: Any) -> Any:
+    for connection in takewhile(lambda each: not each.lacks_certificate, watch._connections()):
+        connection.enforce(rules)
+        yield
+
+
+async def _believe_the_first_error(healer: Healer) -> None:
+    healer._finding = Finding(Verdict.DAMAGED, error=DamagedError(healer.healing.reason))
+
+
+def _nothing(*_: object) -> None:
+    """Takes the place of a safeguard."""
+
+
+LACKING: dict[str, Callable[[], MonkeyPatcher]] = {
+    name: partial(MonkeyPatcher, *patches)
+    for name, patches in {
+        "late-permission-check": [(Reader, "read", _read_as_checked_on_arrival), (OpenCalls, "check_all", _nothing)],
+        "revocation-beside-browsers": [(RevocationWatch, "_enforce", _enforce_until_a_browser)],
+        "handover": [(Watchdog, "_judge", lambda _: Stuck.NO)],
+        "limit-of-reads": [(Ledger, "has_room", lambda *_: True)],
+        "limit-of-the-log": [(RaftState, "is_full", False)],
+        "limit-of-v2-events": [(V2History, "_trim", _nothing)],
+        "second-look": [(Healer, "_examine", _believe_the_first_error)],
+    }.items()
+}

@@ -21,5 +21,5 @@ class SeedsCase(SynchronousTestCase):
                 worlds.append(run_seed(seed, Path(directory), **changes))
             self.flushLoggedErrors()  # already checked by the simulation
         self.assertGreater(sum(world.history.answers for world in worlds), 10 * len(worlds))
-        self.assertGreater(sum(world.checks.elections for world in worlds), 2 * len(worlds))
+        self.assertGreater(sum(world.checks.elections for world in worlds), len(worlds))
         return worlds

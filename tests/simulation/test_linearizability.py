@@ -10,7 +10,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.simulation.linearizability import UNSEEN, Operation, OperationKind, Unseen, Value, effect, refusal
+from tests.simulation.checks.linearizability import UNSEEN, Operation, OperationKind, Unseen, Value, effect, refusal
 
 GET, PUT, DELETE, SWAP = OperationKind
 

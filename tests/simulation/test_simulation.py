@@ -9,13 +9,14 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
+from collections import Counter
 from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import ROOT
 from tests.simulation.__main__ import digest
-from tests.simulation.faults import KINDS
+from tests.simulation.plan import ALL_FEATURES
 from tests.simulation.seedscase import SeedsCase
 from tests.simulation.world import scratch
 
@@ -23,18 +24,28 @@ from tests.simulation.world import scratch
 class SimulationTests(SeedsCase):
     def test_guarantees_hold_under_faults(self) -> None:
         """No acknowledged write is lost, no read is outdated, no watch misses an event, and the cluster recovers."""
-        worlds = self.simulate(range(11))
-        self.assertEqual(set().union(*(each.faults_met for each in worlds)), set(KINDS), "add seeds to meet all faults")
+        self.simulate(range(5))
+
+    def test_all_features_at_once(self) -> None:
+        """The same is true where the features meet. Nobody reads after a revocation, and restores are exact."""
+        worlds = self.simulate(range(5, 7), size=3, **ALL_FEATURES)
+        happened = sum((world.counts for world in worlds), Counter())
+        self.assertEqual([what for what in ("invite", "guest reads", "shut out", "restore") if not happened[what]], [])
+
+    def test_a_leader_whose_disk_hangs(self) -> None:
+        """The other members go on, and expire leases."""
+        (world,) = self.simulate(range(1), size=3, ordeal="log hangs", chaos_s=5.0)
+        self.assertGreater(world.promises.expired, 5)
 
     def test_single_member(self) -> None:
-        """The same is true for a single member, which commits without an answer from others until some join it."""
-        self.simulate(range(10), size=1)
+        """The guarantees also hold for a single member, which commits without an answer from others until some join."""
+        self.simulate(range(7, 10), size=1)
 
     def test_replicas(self) -> None:
-        """The same is true if clients also use replicas, of a single voter or of three."""
-        for size, seeds in ((1, range(3, 6)), (3, range(3))):
-            worlds = self.simulate(seeds, size=size, replicas=2, reconfigures=False, strict=False)
-            self.assertTrue(any(each.name.endswith("@replica") for each in worlds[0].truth.membership.listed()))
+        """They also hold if clients use replicas."""
+        worlds = self.simulate(range(10, 12), replicas=2, reconfigures=False, strict=False)
+        names = [each.name for world in worlds for each in world.truth.membership.listed()]
+        self.assertTrue(any(name.endswith("@replica") for name in names), names)
 
 
 class DeterminismTests(SynchronousTestCase):

@@ -5,8 +5,8 @@ from __future__ import annotations
 from math import inf
 from typing import Any
 
-from tests.simulation.linearizability import Operation, OperationKind, Value, refusal
-from tests.simulation.truth import Truth, Violation
+from tests.simulation.checks.linearizability import Operation, OperationKind, Value, refusal
+from tests.simulation.checks.truth import Truth, Violation
 
 
 class OperationHistory:

@@ -4,16 +4,20 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from functools import partial
 from heapq import heappop, heappush
 from itertools import count
-from typing import Any
+from typing import Any, NamedTuple
 
 from twisted.internet.base import DelayedCall
 from twisted.internet.interfaces import IReactorTime
+from twisted.internet.protocol import ServerFactory
 from twisted.internet.task import Clock
 from zope.interface import implementer
 
-START_S = 1_000_000.0  # initial time; not 0, because members derive ids from it
+START_S = 1_000_000.0  # of the monotonic clock
+EPOCH_S = 1_800_000_000.0  # the time of day at the start
+_PAUSED_S = 0.05  # between two looks at the reason for a pause
 
 
 class PowerCut(BaseException):
@@ -27,8 +31,13 @@ class SimulatedClock(Clock):
         super().__init__()
         self.rightNow = START_S
         self.steps = 0  # number of calls made so far
+        self.running_member = 0  # the ID of the member whose call is being made
         self._heap: list[tuple[float, int, DelayedCall, ProcessTime | None]] = []
         self._numbers = count()
+
+    def wall_s(self) -> float:
+        """The true time of day."""
+        return EPOCH_S + self.rightNow - START_S
 
     def callLater(self, delay: float, callable: Callable[..., object], *args: object, **kw: object) -> DelayedCall:
         """Schedule a call that belongs to no process."""
@@ -63,6 +72,7 @@ class SimulatedClock(Clock):
             self.rightNow = max(self.rightNow, due_s)
             self.steps += 1
             call.called = 1
+            self.running_member = 0 if owner is None else owner.member_id
             with suppress(PowerCut):
                 call.func(*call.args, **call.kw)
                 if owner is not None and not owner.dead:
@@ -91,6 +101,12 @@ class SimulatedClock(Clock):
         heappush(self._heap, (call.getTime(), next(self._numbers), call, owner))
 
 
+class Listener(NamedTuple):
+    """An open port."""
+
+    stopListening: Callable[[], object]
+
+
 @implementer(IReactorTime)
 class ProcessTime:
     """The reactor of one process.
@@ -99,15 +115,16 @@ class ProcessTime:
         acted: called after each of its calls.
     """
 
-    def __init__(self, clock: SimulatedClock, acted: Callable[[], None]) -> None:
+    def __init__(self, clock: SimulatedClock, member_id: int, acted: Callable[[], None]) -> None:
+        self.member_id = member_id
         self.clock = clock
         self.acted = acted
         self.dead = False
+        self.resumed_s = 0.0  # the end of the last pause
+        self.is_on_worker = False  # whether the current code runs on a simulated thread
+        self.listening: dict[int, ServerFactory] = {}  # by port
         self.held: list[Any] = []  # calls that became due during a pause
         self._pauses = 0  # number of current pauses
-        self._surroundings: set[DelayedCall] = (
-            set()
-        )  # calls scheduled by the machine or the network, not by the process
 
     @property
     def paused(self) -> bool:
@@ -124,12 +141,12 @@ class ProcessTime:
 
     def getDelayedCalls(self) -> list[DelayedCall]:
         """See :class:`IReactorTime`. Contains only calls scheduled by the process itself."""
-        return [call for call in self.clock.calls_of(self) if call not in self._surroundings]
+        return [call for call in self.clock.calls_of(self) if not hasattr(call, "is_from_outside")]
 
     def from_outside(self, delay_s: float, function: Callable[..., object], *args: object) -> DelayedCall:
         """Schedule a call caused by the network, a disk or a client."""
         call = self.clock.call_for(self, delay_s, function, args)
-        self._surroundings = {each for each in self._surroundings if each.active()} | {call}
+        call.is_from_outside = True
         return call
 
     def pause_for(self, seconds: float) -> None:
@@ -137,8 +154,26 @@ class ProcessTime:
         self._pauses += 1
         self.clock.callLater(seconds, self._resume)
 
+    def pause_while(self, condition: Callable[[], bool]) -> None:
+        """Pause the process for as long as ``condition`` holds."""
+
+        def look() -> None:
+            if condition() and not self.dead:
+                self.clock.callLater(_PAUSED_S, look)
+            else:
+                self._resume()
+
+        self._pauses += 1
+        look()
+
+    def listenTCP(self, port: int, factory: ServerFactory, backlog: int, interface: str) -> Listener:
+        """Let simulated clients connect to this port."""
+        self.listening[port] = factory
+        return Listener(partial(self.listening.pop, port))
+
     def _resume(self) -> None:
         self._pauses -= 1
+        self.resumed_s = self.clock.rightNow
         if not self._pauses:
             held, self.held = self.held, []
             self.clock.give_back(held)

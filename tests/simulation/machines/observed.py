@@ -6,9 +6,9 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
 
-from tests.simulation.checks import AppliedResult
-from tests.simulation.disk import SimulatedDisk
-from tests.simulation.truth import V2Facts
+from tests.simulation.checks.raft import AppliedResult
+from tests.simulation.checks.truth import V2Facts
+from tests.simulation.machines.disk import SimulatedDisk
 from twistedkv.errors import KVError
 from twistedkv.pb.etcdserver_pb2 import Request
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
@@ -83,7 +83,10 @@ class ObservedApplier(Applier):
             self.outcome(AppliedResult(repr(done), (), changes_members, 0))
         else:
             rows = tuple(row for row in Spliced(store.batch.rows, store._later_rows, []) if row.revision > last_row)
-            self.outcome(AppliedResult(str(done.revision), rows, changes_members, entry.lease_revoke.ID))
+            revoked = entry.lease_revoke.ID
+            self.outcome(
+                AppliedResult(str(done.revision), rows, changes_members, revoked, shuts_out=_shut_out_by(entry))
+            )
         return done
 
     def apply_v2(self, request: Request | ValueSet) -> V2Event | None:
@@ -106,6 +109,12 @@ class ObservedApplier(Applier):
         method = "PUT" if isinstance(request, ValueSet) else request.Method
         self.outcome(AppliedResult(method, (), False, 0, facts))
         return event
+
+
+def _shut_out_by(entry: InternalRaftRequest) -> str:
+    """The user or role whose permissions an entry takes away; empty for other entries."""
+    user = entry.auth_user_delete.name or entry.auth_user_revoke_role.name
+    return user or entry.auth_role_delete.role or entry.auth_role_revoke_permission.role
 
 
 class ObservedReactions(Reactions):

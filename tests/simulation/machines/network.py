@@ -11,10 +11,10 @@ from dataclasses import dataclass
 from random import Random
 from typing import Any, Protocol
 
-from twisted.internet.defer import Deferred, fail
+from twisted.internet.defer import Deferred, fail, succeed
 
-from tests.simulation.clock import ProcessTime, SimulatedClock
-from tests.simulation.deliveries import NOTICE_S, Delivery, Question, Site
+from tests.simulation.machines.clock import ProcessTime, SimulatedClock
+from tests.simulation.machines.deliveries import NOTICE_S, Delivery, Question, Site
 from twistedkv.protocols.peer.interfaces import Reply, Version
 from twistedkv.protocols.peer.receiver import Receiver
 from twistedkv.raft.messages import Message, MessageType
@@ -109,13 +109,14 @@ class SimulatedNetwork:
 
     # --- processes ---------------------------------------------------------------------------------
 
-    def connect(self, me: int, time: ProcessTime, receiver: Receiver) -> SimulatedTransport:
-        """Create the transport of a new process."""
-        port = self._ports[me] = SimulatedTransport(self, me, time, receiver)
-        return port
+    def connect(self, port: SimulatedTransport) -> None:
+        """Let the other members reach this transport."""
+        self._ports[port.me] = port
 
     def disconnect(self, port: SimulatedTransport) -> None:
-        """Remove the transport of a process that has ended."""
+        """Remove a transport that was stopped, or whose process has ended."""
+        if port.over:
+            return
         if self._ports.get(port.me) is port:
             del self._ports[port.me]
         port.over = True
@@ -167,7 +168,7 @@ class SimulatedNetwork:
 
 
 class SimulatedTransport:
-    """A :class:`~twistedkv.protocols.peer.interfaces.Transport` over the simulated network."""
+    """Takes the place of :class:`~twistedkv.protocols.peer.peers.Peers`, on the simulated network."""
 
     def __init__(self, network: SimulatedNetwork, me: int, time: ProcessTime, receiver: Receiver) -> None:
         self.me = me
@@ -181,6 +182,20 @@ class SimulatedTransport:
         self._peers: dict[int, tuple[str, ...]] = {}
         self._remotes: set[int] = set()
         self._entries = EntryEncoder()
+
+    def serve(self, site: Site) -> None:
+        """Let ``site`` answer the requests that are not about Raft."""
+        self.site = site
+
+    def listen(self, urls: Sequence[str], shared: bool = False) -> None:
+        """Open the peer port."""
+        self.began_s = self.time.seconds()
+        self._network.connect(self)
+
+    def stop(self) -> Deferred[None]:
+        """Close the port and all connections."""
+        self._network.disconnect(self)
+        return succeed(None)
 
     def set_peer(self, member_id: int, urls: Sequence[str]) -> None:
         """See :class:`~twistedkv.protocols.peer.interfaces.Transport`."""
@@ -211,7 +226,7 @@ class SimulatedTransport:
 
     def send(self, messages: Sequence[Message]) -> None:
         """See :class:`~twistedkv.protocols.peer.interfaces.Transport`."""
-        if self.time.dead:
+        if self.over:
             return
         batches: dict[int, list[bytes]] = {}
         forwards = set()
@@ -220,23 +235,23 @@ class SimulatedTransport:
             if message.to in self._peers or message.to in self._remotes:
                 batches.setdefault(message.to, []).append(encode_message(message, self._entries))
                 if message.type is MessageType.PROPOSE:
-                    forwards.add(
-                        message.to
-                    )  # real connections do not repeat messages, and Raft would apply these twice
+                    # Real connections do not repeat messages, and Raft would apply these twice.
+                    forwards.add(message.to)
         for target, batch in batches.items():
             if not self._network.carry(self, target, batch, once=target in forwards):
                 self.receiver.unreachable(target)
 
     def unreachable(self, member_id: int) -> None:
         """Report a lost message to the sender."""
-        self.receiver.unreachable(member_id)
+        if not self.over:
+            self.receiver.unreachable(member_id)
 
     def arrived(self, batch: Sequence[bytes]) -> None:
         """Deliver messages to this member."""
         network = self._network
         for data in batch:
             message = decode_message(data)
-            if self.time.dead:
+            if self.over:
                 return
             if self.receiver.is_removed(message.sender):
                 self._tell_removed(message.sender)
@@ -254,7 +269,7 @@ class SimulatedTransport:
 
     def send_snapshot(self, message: Message, chunks: Callable[[], Iterator[bytes]], crc32c: int) -> None:
         """See :class:`~twistedkv.protocols.peer.interfaces.Transport`."""
-        if self.time.dead:
+        if self.over:
             return
         self._network.observer.sent(message)
         if message.to in self._peers:

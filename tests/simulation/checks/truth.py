@@ -6,8 +6,10 @@ The results on other members and all responses to clients are compared with it.
 from __future__ import annotations
 
 from bisect import bisect_right
+from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
+from twistedkv.pb.kv_pb2 import KeyValue
 from twistedkv.raft.messages import EntryType
 from twistedkv.state.cluster.members import Membership
 from twistedkv.storage.backend import RevisionRow, main_of
@@ -51,11 +53,18 @@ class KeyEvent(NamedTuple):
     create_revision: int
     lease: int
 
+    @classmethod
+    def of(cls, pair: KeyValue) -> KeyEvent:
+        """The put that has made a pair what it is."""
+        return cls(pair.mod_revision, pair.key, pair.value, pair.version, pair.create_revision, pair.lease)
+
 
 class Truth:
     """The history so far."""
 
-    def __init__(self) -> None:
+    def __init__(self, wall_s: Callable[[], float]) -> None:
+        self._wall_s = wall_s
+        self.reached_s = {1: 0.0}  # by revision: the true time of day at which the first member applied it
         self.entries: dict[int, AppliedEntry] = {}
         self.applied_in: dict[int, int] = {}  # the lowest term in which a member has applied an entry
         self.members: dict[int, tuple[object, ...]] = {}  # the members after each entry that changed them
@@ -66,6 +75,7 @@ class Truth:
         self.first_event: dict[int, int] = {}  # position in events, by revision
         self.v2_events: dict[int, V2Facts] = {}  # by index
         self.v2_acknowledged = 0  # the highest index in a response to a client
+        self.revoked_at: dict[str, int] = {}  # by user: the revision at which the permission to read was taken away
         self._by_key: dict[bytes, list[KeyEvent]] = {}
 
     def apply(self, index: int, applied: AppliedEntry, term: int) -> bool:
@@ -110,6 +120,7 @@ class Truth:
         if applied.revision != self.revision + bool(applied.rows):
             raise Violation(f"the revision goes from {self.revision} to {applied.revision} by {len(applied.rows)} rows")
         self.revision = applied.revision
+        self.reached_s.setdefault(self.revision, self._wall_s())
 
     def members_after(self, index: int, membership: Membership) -> None:
         """Record the members after an entry that changed them.
@@ -139,6 +150,16 @@ class Truth:
         """All keys that exist at a revision, with their newest changes."""
         found = ((key, self.at(key, revision)) for key in sorted(self._by_key))
         return {key: event for key, event in found if event is not None}
+
+    def check_listing(self, who: str, pairs: Iterable[KeyValue], revision: int) -> None:
+        """Check a list of all keys.
+
+        Raises:
+            Violation: the keys were different at this revision.
+        """
+        shown, live = [KeyEvent.of(pair) for pair in pairs], list(self.live(revision).values())
+        if shown != live:
+            raise Violation(f"{who} was shown {shown} at revision {revision}, and there were {live}")
 
     def events_of(self, revision: int) -> list[KeyEvent]:
         """The changes of one revision."""

@@ -9,7 +9,7 @@ from typing import Any, NamedTuple, Protocol
 from twisted.internet.defer import Deferred
 from twisted.internet.error import ConnectionLost, ConnectionRefusedError
 
-from tests.simulation.clock import ProcessTime, SimulatedClock
+from tests.simulation.machines.clock import ProcessTime, SimulatedClock
 from twistedkv.protocols.http import NO_FIELDS, Answer
 from twistedkv.protocols.peer.interfaces import Reply
 from twistedkv.protocols.peer.receiver import Receiver, SnapshotSink
@@ -24,7 +24,7 @@ Site = Callable[[str, str, bytes], Deferred[Answer]]
 
 
 class Port(Protocol):
-    """The transport of one member; see :class:`tests.simulation.network.SimulatedTransport`."""
+    """The transport of one member; see :class:`tests.simulation.machines.network.SimulatedTransport`."""
 
     me: int
     time: ProcessTime
@@ -34,7 +34,7 @@ class Port(Protocol):
 
 
 class Ways(Protocol):
-    """The network between the transports; see :class:`tests.simulation.network.SimulatedNetwork`."""
+    """The network between the transports; see :class:`tests.simulation.machines.network.SimulatedNetwork`."""
 
     clock: SimulatedClock
     random: Random

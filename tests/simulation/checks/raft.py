@@ -10,7 +10,8 @@ from collections.abc import Callable, Sequence
 from typing import NamedTuple
 from zlib import crc32
 
-from tests.simulation.truth import AppliedEntry, Truth, V2Facts, Violation
+from tests.simulation.checks.truth import AppliedEntry, Truth, V2Facts, Violation
+from tests.support.encryption import NEW, keyring
 from twistedkv.pb.kv_pb2 import KeyValue
 from twistedkv.raft.messages import Entry, EntryType, Message, MessageType, Role
 from twistedkv.server.member import Member
@@ -19,6 +20,8 @@ from twistedkv.state.v2.tree import V2Store
 from twistedkv.storage.backend import RevisionRow, main_of
 from twistedkv.storage.mvcc.chunks import NUMBERS
 from twistedkv.storage.mvcc.store import Store
+
+_SEAL_BYTES = len(keyring(NEW).seal(b"", b""))
 
 
 class AppliedResult(NamedTuple):
@@ -29,6 +32,7 @@ class AppliedResult(NamedTuple):
     changes_members: bool  # their names or client URLs
     revoked: int  # the revoked lease; 0 if none
     v2_event: V2Facts | None = None
+    shuts_out: str = ""  # the user or role whose permissions the request has taken away
 
 
 NOTHING = AppliedResult("", (), False, 0)
@@ -59,17 +63,17 @@ class RunChecks:
 
     Args:
         lease_ended: called when a lease is revoked.
+        wall_s: returns the true time of day.
     """
 
-    def __init__(self, lease_ended: Callable[[int], None]) -> None:
-        self.truth = Truth()
+    def __init__(self, lease_ended: Callable[[int], None], wall_s: Callable[[], float]) -> None:
+        self.truth = Truth(wall_s)
         self._lease_ended = lease_ended
         self.leaders: dict[int, int] = {}  # by term
         self.elections = 0
         self._votes: dict[tuple[int, int], int] = {}  # by member and term
-        self._entries: dict[
-            tuple[int, int], tuple[Entry, int]
-        ] = {}  # by term and index, with the previous entry's term
+        # By term and index, with the previous entry's term.
+        self._entries: dict[tuple[int, int], tuple[Entry, int]] = {}
 
     # --- messages ------------------------------------------------------------------------------------
 
@@ -155,8 +159,11 @@ class RunChecks:
             outcome.v2_event,
             watched.tree(member.state.applier.v2),
         )
-        if self.truth.apply(index, applied, member.wal.node.term) and outcome.revoked:
+        is_first = self.truth.apply(index, applied, member.wal.node.term)
+        if is_first and outcome.revoked:
             self._lease_ended(outcome.revoked)
+        if is_first and outcome.shuts_out:
+            self.truth.revoked_at.setdefault(outcome.shuts_out, store.revision)
         if entry.type is not EntryType.NORMAL or outcome.changes_members:
             self.truth.members_after(index, member.cluster.membership)
 
@@ -180,6 +187,15 @@ class RunChecks:
         picture = (tuple(membership.listed()), tuple(sorted(membership.removed)))
         if picture != truth.members_at(index):
             raise Violation(f"{name} has the members {picture} after {index}: {truth.members_at(index)}")
+        self.has_keys_and_leases(name, loaded)
+
+    def has_keys_and_leases(self, name: str, loaded: Loaded) -> None:
+        """Check the keys of a state, and the leases to which they are attached.
+
+        Raises:
+            Violation: they were different at its revision.
+        """
+        store, truth = loaded.store, self.truth
         self.has_state(name, store)
         for lease in loaded.lessor:
             hanging = {key for key, event in truth.live(store.revision).items() if event.lease == lease.id}
@@ -201,7 +217,9 @@ class RunChecks:
             for key, encoded, numbers in zip(chunk.keys, chunk.pairs, NUMBERS.iter_unpack(chunk.numbers), strict=True):
                 event = live[key]
                 expected = (event.revision, event.create_revision, event.version, event.lease)
-                if (main_of(numbers[0]), *numbers[1:]) != (*expected, len(event.value)):
+                packed, *others, value_bytes = numbers
+                # After a start, the size is that in the database, which encryption makes larger.
+                if (main_of(packed), *others) != expected or value_bytes - len(event.value) not in (0, _SEAL_BYTES):
                     raise Violation(f"{name} has {key!r} with {numbers}, and it is {event}")
                 pair = encoded and KeyValue.FromString(encoded)
                 found = pair and (pair.mod_revision, pair.create_revision, pair.version, pair.lease, pair.value)

@@ -1,0 +1,99 @@
+"""All who act in one run, as its plan says."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+from twisted.internet.defer import Deferred
+
+from tests.simulation.actors.actor import Actor
+from tests.simulation.actors.administrator import Administrator
+from tests.simulation.actors.certificates import AuthorityChanger, redeem
+from tests.simulation.actors.clients import END_KEY, FIRST_KEY, SimulatedClient
+from tests.simulation.actors.guests import Browser, Doorkeeper
+from tests.simulation.actors.leasing import Owner
+from tests.simulation.actors.v2clients import V2Client
+from tests.simulation.actors.watching import SimulatedWatcher
+from tests.simulation.checks.buffers import check_buffers
+from tests.simulation.checks.restores import check_restore
+from tests.simulation.checks.secrecy import check_secrecy
+from twistedkv.pb.certificates_pb2 import Invitation, RedeemRequest, RedeemResponse
+
+
+class Cast:
+    """Starts the actors, and tells when they are done."""
+
+    def __init__(self, world: Any) -> None:
+        self._world = world
+        self._actors: list[Actor] = []
+        self._watchers: list[SimulatedWatcher] = []
+
+    def start_clients(self) -> None:
+        """Start those who read and write."""
+        world, plan, random = self._world, self._world.plan, self._world.random
+        self._start(*(SimulatedClient(world, f"c{number}") for number in range(plan.clients)))
+        self._start(*(Owner(world, b"l%d" % number) for number in range(plan.owners)))
+        self._start(*(V2Client(world) for _ in range(plan.v2_clients)))
+        for number in range(plan.watchers):
+            key, end = (b"k0", b"") if number == 1 else (FIRST_KEY, END_KEY)
+            watcher = SimulatedWatcher(world, f"w{number}", key, end, random.choice([1, 1, 20]), random.random() < 0.5)
+            self._watchers.append(watcher)
+            world.clock.callLater(random.random() * plan.chaos_s / 2, watcher.start)
+        if plan.users or plan.certificates:
+            self._start(Doorkeeper(world))
+        if plan.certificates:
+            self._start(Browser(world))
+        if plan.encryption:
+            self._start(Repeater(world, 10.0, _change_the_key), Repeater(world, 1.0, check_secrecy))
+        if plan.backups:
+            self._start(Repeater(world, 6.0, check_restore))
+        self._start(Repeater(world, 0.25, _measure_buffers))
+
+    def start_administrators(self) -> None:
+        """Start those who change the cluster."""
+        self._start(Administrator(self._world))
+        if self._world.plan.certificates and self._world.random.random() < 0.5:
+            self._start(AuthorityChanger(self._world))
+
+    def redeem(self, invitation: Invitation, request: RedeemRequest) -> Deferred[RedeemResponse]:
+        """Be the client of a machine that joins."""
+        return Deferred.fromCoroutine(redeem(self._world, invitation, request))
+
+    def unfinished(self) -> str | None:
+        """Who still waits for the cluster; None if nobody does."""
+        for actor in self._actors:
+            if actor.busy:
+                return f"{type(actor).__name__} waits"
+        for watcher in self._watchers:
+            if watcher.expected() is not None:
+                return f"a watch has not seen {watcher.expected()}"
+        return None
+
+    def _start(self, *actors: Actor) -> None:
+        for actor in actors:
+            self._actors.append(actor)
+            actor.start()
+
+
+class Repeater(Actor):
+    """Calls a function with the world, at random moments."""
+
+    def __init__(self, world: Any, pause_s: float, function: Callable[[Any], None]) -> None:
+        super().__init__(world, pause_s)
+        self._function = function
+
+    async def act(self) -> None:
+        self._function(self.world)
+
+
+def _change_the_key(world: Any) -> None:
+    """The cluster may not have finished with the last one."""
+    world.cluster.add_key()
+    world.note("new key", 0)
+
+
+def _measure_buffers(world: Any) -> None:
+    for machine in world.machines.values():
+        if machine.member is not None:
+            check_buffers(machine.process)

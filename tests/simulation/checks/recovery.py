@@ -1,0 +1,113 @@
+"""Once the faults have ended, the cluster recovers by itself, and all members have the state that clients were told."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from tests.simulation.actors.connection import Connection
+from tests.simulation.checks.restores import why_not_backed_up
+from tests.simulation.checks.secrecy import check_secrecy
+from tests.simulation.checks.trust import check_trust
+from tests.simulation.checks.truth import Violation
+from tests.simulation.machines.machine import Machine
+from tests.support.encryption import keyring
+from tests.support.hashes import hash_kv
+from twistedkv.errors import KVError
+from twistedkv.pb.methods import STATUS
+from twistedkv.pb.rpc_pb2 import StatusRequest
+from twistedkv.server.member import Member
+
+_ANSWER_S = 5.0
+
+
+def unsettled(world: Any) -> str | None:
+    """The reason why the cluster has not recovered yet; None if it has."""
+    machines: list[Machine] = world.cluster.belonging()
+    if len(machines) < len(world.truth.membership.members):
+        return "a new member has no machine"
+    for machine in machines:
+        if not machine.serves:
+            return f"{machine.name} does not serve"
+    leaders = [machine.member for machine in machines if machine.leads]
+    if not leaders:
+        return "nobody leads"
+    leader = max(leaders, key=lambda member: member.wal.node.term)
+    for machine in machines:
+        reason = _lags(machine.member, leader) or _has_work(machine)
+        if reason:
+            return f"{machine.name} {reason}"
+    return world.cast.unfinished() or (why_not_backed_up(world) if world.plan.backups else None)
+
+
+def _lags(member: Member, leader: Member) -> str | None:
+    node, applied, last = member.wal.node, member.state.applier.applied_index, leader.wal.node.log.last_index
+    if not applied == node.commit == node.log.last_index == last:
+        return f"has applied {applied} of {last}"
+    if len(member.requests.waiting) or member.leader != leader.cluster.member_id or member.wal.writer.busy:
+        return "is not at rest"
+    if member.wal.writer.full or member.state.database.failure:
+        return f"has trouble with its disk: {member.state.database.failure}"
+    return None
+
+
+def _has_work(machine: Machine) -> str | None:
+    state, services = machine.member.state, machine.process.service.namedServices
+    applier = state.applier
+    if state.sweeper.done < applier.store.compacted:
+        return f"has not swept up to {applier.store.compacted}"
+    if machine.database.has_changed_row:
+        return "has not healed its database"
+    if applier.v2.first_end_ns is not None:
+        return "has a key of the v2 API that should have gone"
+    for lease in applier.lessor:
+        return f"has the lease {lease.id:x}, which nobody renews"
+    if "encryption" in services and not _has_newest_key(machine):
+        return "has data with a former key"
+    if "shipping" in services and services["shipping"].backlog:
+        return "has changes that are not in the backups"
+    return None
+
+
+def _has_newest_key(machine: Machine) -> bool:
+    changer = machine.process.service.getServiceNamed("encryption")
+    newest = keyring(machine.world.cluster.keys[0]).current
+    return machine.member.state.database.keyring.current == newest and not changer.is_pending
+
+
+async def judge(world: Any) -> None:
+    """Check a cluster that has recovered.
+
+    Raises:
+        Violation: a guarantee does not hold.
+    """
+    truth = world.truth
+    if truth.revision < world.history.revision:
+        raise Violation(f"revision {world.history.revision} was acknowledged, and there is {truth.revision}")
+    hashes = {machine.name: await _check_member(world, machine) for machine in world.cluster.belonging()}
+    if len(set(hashes.values())) != 1:
+        raise Violation(f"HashKV differs: {hashes}")
+    world.history.check()
+    if world.plan.encryption:
+        check_secrecy(world)
+    if world.plan.certificates:
+        await check_trust(world)
+
+
+async def _check_member(world: Any, machine: Machine) -> int:
+    """Returns the hash of all its revisions."""
+    member = machine.member
+    if member is None:
+        raise Violation(f"{machine.name} has stopped after the cluster had recovered")
+    store = member.state.applier.store
+    if store.revision != world.truth.revision:
+        raise Violation(f"{machine.name} is at revision {store.revision}, and not at {world.truth.revision}")
+    world.checks.has_state(machine.name, store)
+    connection = Connection.as_root(machine)
+    try:
+        status = await connection.ask(STATUS, StatusRequest(), _ANSWER_S)
+    except KVError as error:
+        raise Violation(f"{machine.name} does not tell its status: {error}") from error
+    connection.close()
+    if status.errors:
+        raise Violation(f"{machine.name} still reports {status.errors}")
+    return await member.state.database.run_after_flush(hash_kv, store.revision, store.compacted)

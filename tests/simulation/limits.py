@@ -1,0 +1,48 @@
+"""Lowers the member's limits and intervals, so that a short run with small values reaches them."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from twisted.python.monkey import MonkeyPatcher
+
+from twistedkv.app.member import ports
+from twistedkv.protocols.http2.limits import Limits
+from twistedkv.protocols.sockets import loopback
+from twistedkv.raft import state as raft
+from twistedkv.server.backup import backlog as shipping_backlog
+from twistedkv.server.backup import shipping
+from twistedkv.server.core import proposals, readmemory
+from twistedkv.server.persistence import database
+from twistedkv.server.tasks import scrub
+from twistedkv.server.watch import backlog as watch_backlog
+from twistedkv.state.v2 import history
+
+MESSAGE_BYTES = 5_000  # of the entries in one append
+
+
+def lowered_limits() -> MonkeyPatcher:
+    """A context in which the limits are those of the simulation."""
+    return MonkeyPatcher(
+        # A client that does not read is noticed at once.
+        (loopback, "MAX_UNREAD_BYTES", 200),
+        (ports, "Limits", partial(Limits, send_buffer_bytes=200)),
+        # Reads and watches.
+        (readmemory, "SMALL_READ_BYTES", 5_000),
+        (readmemory, "SMALL_READS_BYTES", 25_000),
+        (readmemory, "LARGE_READS_BYTES", 30_000),
+        (readmemory, "CONNECTION_BYTES", 12_000),
+        (watch_backlog, "BACKLOG_BYTES", 4_000),
+        # Changes on their way.
+        (proposals, "MAX_BATCH_BYTES", 4_000),
+        (raft, "MAX_BACKLOG_BYTES", 20_000),
+        (database, "BACKLOG_BYTES", 10_000),
+        (database, "BACKLOG_ROWS", 60),
+        (history, "MAX_HISTORY_BYTES", 8_000),
+        # Background work.
+        (shipping_backlog, "MAX_BYTES", 60_000),
+        (shipping, "PIECE_BYTES", 10_000),
+        (shipping, "EVERY_S", 1.5),
+        (shipping, "STEP_IN_S", 1.0),
+        (scrub, "PAUSE_S", 3.0),
+    )

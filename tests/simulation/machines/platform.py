@@ -1,0 +1,163 @@
+"""What a simulated process gives its member in place of clocks, threads, disks and sockets."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from functools import partial
+from random import Random
+from typing import Any
+
+from twisted.internet.defer import Deferred
+
+from tests.simulation.limits import MESSAGE_BYTES
+from tests.simulation.machines.bucket import SimulatedBucket
+from tests.simulation.machines.disk import SEGMENT_BYTES, SimulatedDisk
+from tests.simulation.machines.network import SimulatedTransport
+from tests.simulation.machines.observed import ObservedLog
+from tests.simulation.machines.workers import SimulatedWorker
+from twistedkv.app.platform import Platform
+from twistedkv.config.options import Config
+from twistedkv.raft.config import RaftConfig
+from twistedkv.server.bootstrap.founding import Founding
+from twistedkv.server.builder import MemberStorage, build_member
+from twistedkv.server.member import Member
+from twistedkv.slices import SliceSize
+from twistedkv.storage.keyring import Keyring
+from twistedkv.storage.wal.directory import WALDirectory
+from twistedkv.storage.wal.files import DamagedEndError, Recovered, WALDamagedError
+from twistedkv.turns import Slicer
+
+
+class SimulatedPlatform(Platform):
+    """The platform of one :class:`~tests.simulation.machines.process.Process`."""
+
+    def __init__(self, process: Any) -> None:
+        super().__init__(process.time)
+        self._process = process
+        self._machine = machine = process.machine
+        self._world = machine.world
+        self.random = Random(self._world.random.random())
+        self.disk = SimulatedDisk(
+            self._world.random, lambda: machine.kill(power_cut=True), process.time, lambda: machine.condition.log
+        )
+        self.server_tls = self.client_tls = None  # for connections between members, which need none here
+        self._workers: list[SimulatedWorker] = []
+        self._transports: list[SimulatedTransport] = []
+        self._logs: list[ObservedLog] = []
+
+    def crash(self) -> None:
+        """The process has died: end its connections and threads, and close its files."""
+        for transport in self._transports:
+            transport.stop()
+        for worker in self._workers:
+            worker.crash()
+        self.disk.gone = True
+        for log in self._logs:
+            log._abandon()
+
+    # --- clocks and threads --------------------------------------------------------------------------
+
+    def monotonic_s(self) -> float:
+        return self._world.clock.seconds()
+
+    def wall_s(self) -> float:
+        return self._machine.wall_s()
+
+    def new_worker(self, name: str) -> Any:
+        worker = SimulatedWorker(self.reactor, self._world.random, lambda: self._machine.condition.device_of(name))
+        self._workers.append(worker)
+        return worker
+
+    def in_thread(self, blocking: Callable[[], Any], pool: object = None) -> Deferred[Any]:
+        worker = self.new_worker("pool")
+        worker.start()
+        return worker.run(blocking)
+
+    def new_slicer(self) -> Slicer:
+        size = SliceSize(items=self.random.choice([1, 2, 5]), bytes=200)
+        return Slicer(self.reactor, size, budget_s=0, pause_s=0.001)
+
+    # --- storage -------------------------------------------------------------------------------------
+
+    def database(self, config: Config) -> Any:
+        if config.storage != self._machine.config.storage:  # a file that healing has set aside
+            return super().database(config)
+        return self._machine.database.connect()
+
+    def wal_directory(self, config: Config, keyring: Keyring | None) -> WALDirectory:
+        return _LogDirectory(config.wal_directory, self.disk, keyring, self._open_log)
+
+    def _open_log(self, directory: WALDirectory) -> tuple[ObservedLog, Recovered]:
+        try:
+            log, recovered = self._world.parts.log.open(
+                directory.path, segment_bytes=SEGMENT_BYTES, disk=self.disk, keyring=directory.keyring
+            )
+        except (DamagedEndError, WALDamagedError) as error:
+            self._machine.log_refused(error)
+            raise
+        self._machine.log_accepted()
+        self._logs.append(log)
+        log.persists = self._process.persists
+        return log, recovered
+
+    def backup_place(self, config: Config) -> SimulatedBucket:
+        return SimulatedBucket(self._world.bucket, self.random, lambda: self._machine.condition.bucket)
+
+    # --- network -------------------------------------------------------------------------------------
+
+    def host_name(self) -> str:
+        return self._machine.name
+
+    def address_towards(self, urls: object) -> str:
+        return self._machine.config.address
+
+    def redeem(self, invitation: Any, request: Any, scratch: object) -> Deferred[Any]:
+        arrived: Deferred[Any] = Deferred()  # only if the process still runs
+        self._world.cast.redeem(invitation, request).addBoth(partial(self.reactor.from_outside, 0, arrived.callback))
+        return arrived
+
+    def check_ports(self, config: Config) -> None:
+        """Each machine has ports of its own."""
+
+    async def found_or_join(self, config: Config, client_tls: object) -> Founding:
+        return self._world.cluster.founding_of(self._machine)
+
+    def peers(
+        self, config: Config, *, member_id: int, receiver: Any, server_tls: Any, client_tls: Any, **_: Any
+    ) -> Any:
+        self.server_tls, self.client_tls = server_tls, client_tls
+        self._transports.append(SimulatedTransport(self._world.network, member_id, self.reactor, receiver))
+        return self._transports[-1]
+
+    # --- Raft ----------------------------------------------------------------------------------------
+
+    def raft_config(self, config: Config, member_id: int) -> RaftConfig:
+        """The real parameters, but sometimes with limits so low that they are reached."""
+        random = self.random
+        return replace(
+            super().raft_config(config, member_id),
+            answers_commits=random.random() < 0.2,
+            max_uncommitted_bytes=random.choice([2000, 64 << 20]),
+            max_size_per_message_bytes=random.choice([100, MESSAGE_BYTES]),
+            max_inflight=random.choice([1, 4, 512]),
+        )
+
+    def build_member(self, host: Any, storage: MemberStorage, tokens: Any) -> Member:
+        parts = self._world.parts
+        raft = self.raft_config(host.config, storage.member_id)
+        self._process.has_loaded(storage.loaded)
+        member = build_member(host, storage, raft, tokens, parts.applier, parts.reactions)
+        self._process.observe(member)
+        return member
+
+
+class _LogDirectory(WALDirectory):
+    """A directory whose log is opened by the given function."""
+
+    def __init__(self, path: Any, disk: SimulatedDisk, keyring: Keyring | None, open_log: Callable[..., Any]) -> None:
+        super().__init__(path, disk, keyring)
+        self._open_log = open_log
+
+    def open(self) -> tuple[ObservedLog, Recovered]:
+        return self._open_log(self)

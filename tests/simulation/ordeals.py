@@ -1,0 +1,136 @@
+"""One fault that lasts, in a cluster that is otherwise well: a healthy majority makes progress and expires leases.
+
+Random faults are short and overlap, so they cannot show that. During an ordeal, the usual clients go on, and a prober
+does with the healthy members what a program with a lock does.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, NamedTuple
+
+from tests.simulation.actors.actor import Actor
+from tests.simulation.checks.truth import Violation
+from tests.simulation.cluster import ELECTION_S
+from tests.simulation.faults import CLOCK_JUMPS_S
+from tests.simulation.machines.machine import Machine
+from twistedkv.errors import KVError
+from twistedkv.pb.methods import LEASE_GRANT, LEASE_KEEP_ALIVE, PUT
+from twistedkv.pb.rpc_pb2 import LeaseGrantRequest, LeaseKeepAliveRequest, PutRequest
+
+LASTS_S = 14.0
+GAP_S = 12 * ELECTION_S  # the longest time in which the prober may get nothing done
+TTL_S = 2
+_NETWORK_DISK_S = 0.005  # a log on such a disk is written by its own thread
+
+
+class Kind(NamedTuple):
+    """One kind of ordeal."""
+
+    begin: Callable[[Machine], None]
+    is_harmless: bool = False  # it strikes all members, which must go on and keep their leader
+
+
+def _set(device: str, **values: Any) -> Callable[[Machine], None]:
+    return lambda machine: vars(getattr(machine.condition, device)).update(values)
+
+
+def _slow_log(machine: Machine) -> None:
+    machine.condition.log.delay_s = machine.world.random.choice([0.02, 0.1])
+
+
+def _wrong_clock(machine: Machine) -> None:
+    machine.set_clock(machine.world.random.choice([0, *CLOCK_JUMPS_S]))
+
+
+KINDS = {
+    "log hangs": Kind(_set("log", hangs=True)),
+    "log is full": Kind(_set("log", refuses_writes=True)),
+    "database hangs": Kind(_set("database", hangs=True)),
+    "database refuses": Kind(_set("database", refuses_writes=True)),
+    "database fails reads": Kind(_set("database", fails_reads=True)),
+    "database garbles reads": Kind(_set("database", garbles_reads=True)),
+    "all logs are slow": Kind(_slow_log, is_harmless=True),
+    "all databases are slow": Kind(_set("database", delay_s=0.02), is_harmless=True),
+    "bucket hangs": Kind(_set("bucket", hangs=True), is_harmless=True),
+    "clocks are wrong": Kind(_wrong_clock, is_harmless=True),
+}
+
+
+class Ordeal(Actor):
+    """Causes the fault, and is the prober."""
+
+    def __init__(self, world: Any, name: str) -> None:
+        super().__init__(world, pause_s=0)
+        self._name = name
+        self._kind = KINDS[name]
+        self._healthy: list[Machine] = list(world.machines.values())
+        self._leases: dict[int, float] = {}  # by ID: when each was last renewed
+
+    async def endure(self) -> None:
+        """Wait for the cluster, and check it while the fault lasts. The fault ends with the following chaos.
+
+        Raises:
+            Violation: the healthy members are held up.
+        """
+        world, clock = self.world, self.world.clock
+        if self.random.random() < 0.7:
+            for machine in self._healthy:
+                machine.condition.log.delay_s = _NETWORK_DISK_S
+        await self._probe_until(lambda: all(machine.serves for machine in self._healthy))
+        elections = world.checks.elections
+        self._strike()
+        end_s = clock.seconds() + LASTS_S
+        await self._probe_until(lambda: clock.seconds() > end_s)
+        # One election may be the consequence of an earlier one, but there must be no back and forth.
+        if world.checks.elections - elections > (0 if self._kind.is_harmless else 3):
+            raise Violation(f"{world.checks.elections - elections} elections while this lasted: {self._name}")
+        for machine in world.machines.values():
+            clock.callLater(self.random.random() * 3, machine.repair)
+
+    def _strike(self) -> None:
+        machines = list(self.world.machines.values())
+        if self._kind.is_harmless:
+            victims = machines
+        else:
+            by_chance = self.random.sample(machines, len(machines))
+            if self.random.random() < 0.8:
+                by_chance.sort(key=lambda machine: not machine.leads)
+            victims = by_chance[: len(machines) // 2]
+            self._healthy = [machine for machine in machines if machine not in victims]
+        for machine in victims:
+            self.world.note("fault", machine.member_id, self._name)
+            self._kind.begin(machine)
+        self.disconnect()
+
+    def pick(self) -> Machine | None:
+        return self.random.choice([machine for machine in self._healthy if machine.serves] or [None])
+
+    async def _probe_until(self, is_over: Callable[[], bool]) -> None:
+        clock = self.world.clock
+        succeeded_s = clock.seconds()
+        while True:
+            try:
+                await self._probe()
+                succeeded_s = clock.seconds()
+                if is_over():
+                    return
+            except KVError as error:
+                if clock.seconds() - succeeded_s > GAP_S:
+                    raise Violation(f"no progress for {GAP_S:g} s while this lasts: {self._name}: {error}") from error
+            self._check_leases()
+            await self.sleep(0.5)
+
+    async def _probe(self) -> None:
+        lease = await self.ask(LEASE_GRANT, LeaseGrantRequest(TTL=TTL_S), 2 * ELECTION_S)
+        self._leases[lease.ID] = self.world.clock.seconds()
+        await self.ask(PUT, PutRequest(key=b"lock", value=bytes(1000), lease=lease.ID), 2 * ELECTION_S)
+        await self.ask(LEASE_KEEP_ALIVE, LeaseKeepAliveRequest(ID=lease.ID), 2 * ELECTION_S)
+        self._leases[lease.ID] = self.world.clock.seconds()
+
+    def _check_leases(self) -> None:
+        """A lease may be about to expire when the leader gets stuck, and the next leader grants its TTL again."""
+        due_s = self.world.clock.seconds() - 2 * TTL_S - GAP_S
+        for lease_id, renewed_s in self._leases.items():
+            if renewed_s < due_s and lease_id not in self.world.promises.gone:
+                raise Violation(f"lease {lease_id:x} does not expire while this lasts: {self._name}")
