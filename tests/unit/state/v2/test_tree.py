@@ -37,7 +37,7 @@ class SetTests(DirectoryCase):
         event = self.tree.set("/1/foo", False, "bar")
         self.assertEqual(event.node, NodeView("/1/foo", "bar", False, PERMANENT, (), 1, 1))
         self.assertEqual((event.action, event.previous, event.is_created), (Action.SET, None, True))
-        self.assertEqual((event.etcd_index, event.index, event.refresh, event.encoded), (1, 1, False, None))
+        self.assertEqual((event.etcd_index, event.index, event.refresh, event.shown_ns), (1, 1, False, None))
         self.assertEqual(self.sink.told, ["notify set /1/foo 1"])
 
     def test_replaces_a_file(self) -> None:
