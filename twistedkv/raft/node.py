@@ -4,7 +4,7 @@ A node has no clock, disk or network. Its driver passes in time (:meth:`RaftNode
 (:meth:`RaftNode.step`) and requests. Then it takes a :class:`~twistedkv.raft.messages.Ready`, does the work listed
 there, and confirms it with :meth:`RaftNode.advance`. The rules are those of the Raft thesis; where it leaves a choice,
 those of etcd's raft.go, so that both can be members of one cluster. Each role has its own module:
-:mod:`twistedkv.raft.leader`, :mod:`twistedkv.raft.candidate` and :mod:`twistedkv.raft.follower`.
+:mod:`twistedkv.raft.leading.leader`, :mod:`twistedkv.raft.candidate` and :mod:`twistedkv.raft.follower`.
 """
 
 from __future__ import annotations
@@ -20,7 +20,8 @@ from twistedkv.raft.candidate import RESPONSE_TO, TRANSFER, Candidate
 from twistedkv.raft.confchange import ConfChange
 from twistedkv.raft.config import RaftConfig
 from twistedkv.raft.follower import Follower
-from twistedkv.raft.leader import Leader
+from twistedkv.raft.leading.leader import Leader
+from twistedkv.raft.leading.readindex import ReadRequest
 from twistedkv.raft.log import RaftLog
 from twistedkv.raft.messages import (
     FORWARDED,
@@ -37,7 +38,6 @@ from twistedkv.raft.messages import (
     SoftState,
 )
 from twistedkv.raft.quorum import VoteResult
-from twistedkv.raft.readindex import ReadRequest
 from twistedkv.raft.state import NO_MEMBER, RaftState, Stuck
 from twistedkv.raft.validation import is_valid
 

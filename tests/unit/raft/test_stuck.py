@@ -5,7 +5,8 @@ from __future__ import annotations
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.unit.raft.nodes import acknowledge, follower, kinds, leader, sent_in, settle
-from twistedkv.raft import readindex, state
+from twistedkv.raft import state
+from twistedkv.raft.leading import readindex
 from twistedkv.raft.log import ENTRY_MEMORY_BYTES, RaftLog
 from twistedkv.raft.messages import (
     ConfState,

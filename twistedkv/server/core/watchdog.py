@@ -1,9 +1,9 @@
 """Notices that this member is stuck: it runs, but has work for its WAL or its state that makes no progress.
 
 The watchdog looks at progress, not at causes, so it also notices calls that neither return nor fail. It tells Raft,
-which makes another member the leader (:mod:`twistedkv.raft.succession`), and the health checks, which send clients
-elsewhere. A member that is only slow is not stuck: each finished write, each slice of a large entry, and each answer of
-the database counts as progress.
+which makes another member the leader (:mod:`twistedkv.raft.leading.succession`), and the health checks, which send
+clients elsewhere. A member that is only slow is not stuck: each finished write, each slice of a large entry, and each
+answer of the database counts as progress.
 
 Time is counted in ticks. So a process that was suspended does not blame its disk for the pause.
 """

@@ -9,13 +9,13 @@ from collections.abc import Container, Sequence
 
 from twistedkv.raft import confchange
 from twistedkv.raft.confchange import ConfChangeError
+from twistedkv.raft.leading.readindex import ReadIndex, ReadRequest
+from twistedkv.raft.leading.succession import Succession
 from twistedkv.raft.log import payload_bytes
 from twistedkv.raft.messages import Entry, EntryType, Message, MessageType, ProposalDropped, ReadState
 from twistedkv.raft.progress import Progress, ProgressState
 from twistedkv.raft.quorum import VoteResult, joint_committed, joint_vote
-from twistedkv.raft.readindex import ReadIndex, ReadRequest
 from twistedkv.raft.state import RaftState
-from twistedkv.raft.succession import Succession
 
 
 class Leader:

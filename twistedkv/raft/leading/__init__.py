@@ -1,0 +1,1 @@
+"""What only a leader does: replicating entries, confirming reads, and finding a successor when it is stuck."""
