@@ -200,7 +200,9 @@ class KeeperCase(WiredCase):
     def writer(self, member_id: int) -> RegisterWriter:
         """Changes the register through a member, behind its keeper's back."""
         member = self.stations[member_id].member
-        return RegisterWriter(applier=member.state.applier, proposer=member.requests.proposer)
+        return RegisterWriter(
+            applier=member.state.applier, proposer=member.requests.proposer, random=member.host.random
+        )
 
     def until_stage(self, stage: pb.Stage) -> None:
         """Run until the replacement of the CA is in this stage, and all members that run have carried it out."""

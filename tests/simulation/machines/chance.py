@@ -9,6 +9,7 @@ import os
 import random
 from functools import partialmethod
 
+import bcrypt
 from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519
 from twisted.python.monkey import MonkeyPatcher
@@ -24,7 +25,11 @@ def seeded_chance(seed: int) -> MonkeyPatcher:
     def new_edwards_key() -> ed25519.Ed25519PrivateKey:
         return ed25519.Ed25519PrivateKey.from_private_bytes(source.randbytes(32))
 
+    def new_salt(cost: int, prefix: bytes) -> bytes:
+        return b"$%b$%02d$%021d." % (prefix, cost, source.getrandbits(64))
+
     return MonkeyPatcher(
+        (bcrypt, "gensalt", new_salt),
         (os, "urandom", source.randbytes),
         (random, "_urandom", source.randbytes),  # of the module `secrets`
         (ec, "generate_private_key", new_elliptic_key),
