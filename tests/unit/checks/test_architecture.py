@@ -31,4 +31,7 @@ class ArchitectureTests(SynchronousTestCase):
                 each for each in ast.parse((ROOT / "twistedkv" / path).read_text()).body if hasattr(each, "body")
             ]
             defined = {f"{each.name}.{inner.name}" for each in classes for inner in each.body if hasattr(inner, "name")}
-            self.assertLessEqual(set(functions.strip("`").split("`, `")), defined | {each.name for each in classes})
+            self.assertLessEqual(
+                set(functions.strip("`").split("`, `")),
+                defined | {each.name for each in classes if hasattr(each, "name")},
+            )
