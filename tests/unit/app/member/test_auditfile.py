@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import io
+import os
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from twisted.internet.defer import CancelledError, Deferred
@@ -105,3 +107,16 @@ class AuditLogTests(SynchronousTestCase):
         self.start("-").write(b"line")
         self.worker.drain()
         self.assertEqual(stream.getvalue(), "line\n")
+
+    def test_standard_output_that_does_not_block(self) -> None:
+        """Another process may have made the pipe non-blocking. No line is lost when the pipe is full."""
+        reading, writing = os.pipe()
+        os.set_blocking(writing, False)
+        line = LINE * 2_000
+        with os.fdopen(reading, "rb") as reader, ThreadPoolExecutor() as threads:
+            received = threads.submit(reader.read)
+            with os.fdopen(writing, "w") as writer:
+                self.patch(sys, "stdout", writer)
+                self.start("-").write(line)
+                self.worker.drain()
+            self.assertEqual(len(received.result()), len(line) + 1)
