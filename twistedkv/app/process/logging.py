@@ -112,7 +112,7 @@ class Log:
             return stream
         if descriptor < 0:
             return stream
-        self._streams.append(LogStream(descriptor))
+        self._streams.append(LogStream(descriptor, self._writing))
         return cast(TextIO, self._streams[-1])
 
     def _open(self, path: str) -> LogFile:

@@ -9,7 +9,8 @@ from __future__ import annotations
 import os
 import select
 from collections import deque
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from threading import RLock, Thread
 from typing import Final
 
@@ -29,14 +30,18 @@ class LogStream:
     A line is written at once if the descriptor has room, so a crash does not lose it. Otherwise it waits in a backlog,
     which a thread writes. The thread runs only while there is a backlog, so it is not lost when twistd forks.
 
+    Args:
+        lock: the one that is held while an event is logged. A finalizer may log in any thread at any time, so with a
+            second lock two threads could take them in opposite orders.
+
     Attributes:
         backlog_bytes: of the lines that wait.
     """
 
-    def __init__(self, descriptor: int) -> None:
+    def __init__(self, descriptor: int, lock: RLock) -> None:
         self.backlog_bytes = 0
         self._descriptor = descriptor
-        self._lock = RLock()  # a finalizer or a signal handler may log in the middle of a write
+        self._lock = lock
         self._backlog: deque[bytes] = deque()
         self._thread: Thread | None = None
         self._dropped = 0  # lines since the backlog was last empty
@@ -45,10 +50,13 @@ class LogStream:
         """Write a line now or later, or drop it if the backlog is full."""
         data = text.encode("utf-8", "backslashreplace")
         with self._lock:
-            if self._thread is None:
-                data = self._write_what_fits(data)
+            if self._thread is None and not self._backlog:
+                with _without_waiting(self._descriptor) as descriptor:
+                    data = self._write_what_fits(descriptor, data)
             if data:
                 self._add_to_backlog(data)
+            if self._backlog and self._thread is None:
+                self._start_thread()
 
     def flush(self) -> None:
         """Do nothing: what can be written without waiting is written already."""
@@ -59,11 +67,11 @@ class LogStream:
         if thread is not None:
             thread.join(DRAIN_TIMEOUT_S)
 
-    def _write_what_fits(self, data: bytes) -> bytes:
+    def _write_what_fits(self, descriptor: int, data: bytes) -> bytes:
         """Returns the rest. A pipe that is reported as writable takes ``PIPE_BUF`` bytes without blocking."""
         while data and self._wait_for_room(timeout_ms=0):
             try:
-                written = os.write(self._descriptor, data[: select.PIPE_BUF])
+                written = os.write(descriptor, data[: select.PIPE_BUF])
             except BlockingIOError:
                 break
             except OSError:  # the reader is gone, or the disk is full; there is no other place to report that
@@ -83,9 +91,13 @@ class LogStream:
             return
         self._backlog.append(data)
         self.backlog_bytes += _LINE_BYTES + len(data)
-        if self._thread is None:
-            self._thread = Thread(target=self._write_backlog, name="log", daemon=True)
+
+    def _start_thread(self) -> None:
+        self._thread = Thread(target=self._write_backlog, name="log", daemon=True)
+        try:
             self._thread.start()
+        except RuntimeError:  # there are too many threads; the next line tries again
+            self._thread = None
 
     def _write_backlog(self) -> None:
         while True:
@@ -109,3 +121,21 @@ class LogStream:
                 self._wait_for_room(timeout_ms=None)
                 with suppress(BlockingIOError):  # another process may have made the descriptor non-blocking
                     rest = rest[os.write(self._descriptor, rest) :]
+
+
+@contextmanager
+def _without_waiting(descriptor: int) -> Iterator[int]:
+    """For a terminal, a non-blocking descriptor that no other process shares. Otherwise the same descriptor.
+
+    A terminal is reported as writable if it has room for one byte, and a longer write then blocks. It is opened for
+    each line, because a daemon must not keep it.
+    """
+    try:
+        terminal = os.open(os.ttyname(descriptor), os.O_WRONLY | os.O_NONBLOCK | os.O_NOCTTY)
+    except OSError:  # it is not a terminal, or belongs to another user
+        terminal = None
+    try:
+        yield descriptor if terminal is None else terminal
+    finally:
+        if terminal is not None:
+            os.close(terminal)

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import os
 import sys
+import tty
 from queue import Queue
+from threading import RLock, Thread
 
 from twisted.logger import LogEvent, LogLevel, globalLogPublisher
 from twisted.trial.unittest import SynchronousTestCase
@@ -25,7 +27,7 @@ class LogStreamTests(SynchronousTestCase):
         self.addCleanup(self.writer.close)
         self.reader = os.fdopen(reading)
         self.addCleanup(self.reader.close)
-        self.stream = LogStream(writing)
+        self.stream = LogStream(writing, RLock())
 
     def test_written_at_once(self) -> None:
         """A line that fits the pipe does not wait for a thread."""
@@ -56,6 +58,44 @@ class LogStreamTests(SynchronousTestCase):
         self.stream.drain()
         self.stream.write("later\n")
         self.assertEqual(self.stream.backlog_bytes, 0)
+
+    def test_terminal_that_hangs(self) -> None:
+        """A terminal is reported as writable although it has no room for a whole line. No write waits for it."""
+        reading, terminal = os.openpty()
+        self.addCleanup(os.close, terminal)
+        reader = os.fdopen(reading)
+        self.addCleanup(reader.close)
+        tty.setraw(terminal)
+        stream = LogStream(terminal, RLock())
+        writing = Thread(target=lambda: [stream.write(line) for line in LINES], daemon=True)
+        writing.start()
+        writing.join(HANG_S)
+        self.assertFalse(writing.is_alive())
+        self.assertTrue(os.get_blocking(terminal))
+        self.assertEqual([reader.readline() for _ in LINES], LINES)
+        stream.drain()
+
+    def test_no_thread_can_be_started(self) -> None:
+        """If the process is at its limit of threads, the backlog waits for a later line to start one."""
+
+        def refuse(thread: Thread) -> None:
+            raise RuntimeError("can't start new thread")
+
+        patch = self.patch(Thread, "start", refuse)
+        for line in LINES[:-1]:
+            self.stream.write(line)
+        self.stream.drain()
+        patch.restore()
+        received = [self.reader.readline() for _ in range(10)]
+        self.stream.write(LINES[-1])
+        self.assertEqual(received + [self.reader.readline() for _ in LINES[10:]], LINES)
+
+    def test_one_lock(self) -> None:
+        """A finalizer may log while the thread of the backlog has its lock. With a second lock, that could deadlock."""
+        self.patch(sys, "stderr", self.writer)
+        log = Log(load_config({}, {}), "stderr")
+        log.observer()
+        self.assertEqual([stream._lock for stream in log._streams], [log._writing])
 
     def test_log_of_the_process(self) -> None:
         """Logging to standard error returns although nobody reads it."""
