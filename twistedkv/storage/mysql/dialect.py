@@ -58,7 +58,9 @@ DAMAGE = {
 }
 READ_ERROR = 1024  # ER_ERROR_ON_READ
 ENGINE_ERROR = 1030  # ER_GET_ERRNO; its text has a number of the engine or the system, which may be a full disk
-ENGINE_DAMAGE = (126, 127, 180, 194)  # a corrupt index, a corrupt file, a corrupt index in InnoDB, a missing tablespace
+ENGINE_DAMAGE = (126, 127, 180)  # a corrupt index, a corrupt file, a corrupt index in InnoDB
+NO_TABLESPACE = "Tablespace is missing"  # by its text, because MariaDB's number for it means "out of memory" in MySQL
+TEMPORARY_TABLE = "#sql"  # in the names of the server's own tables for a query, which are "corrupt" if tmpdir is full
 
 _SESSION = (
     "SET SESSION sql_mode = 'STRICT_ALL_TABLES,NO_ENGINE_SUBSTITUTION', sql_safe_updates = 0, sql_big_selects = 1,"
@@ -358,7 +360,10 @@ class MySQL(Dialect):
         return number in advice.OUTAGES or isinstance(error, InterfaceError)
 
     def is_damage(self, cause: BaseException | None) -> bool:
-        return advice.number_of(cause) in DAMAGE or _engine_error(cause) in ENGINE_DAMAGE
+        if advice.number_of(cause) in DAMAGE:
+            return TEMPORARY_TABLE not in str(cause)
+        engine_error = _engine_error(cause)
+        return engine_error in ENGINE_DAMAGE or (engine_error != 0 and NO_TABLESPACE in str(cause))
 
     def is_read_error(self, cause: BaseException | None) -> bool:
         return advice.number_of(cause) == READ_ERROR or _engine_error(cause) == errno.EIO

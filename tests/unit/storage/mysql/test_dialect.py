@@ -19,6 +19,10 @@ class FailureTests(SynchronousTestCase):
             (1030, 'Got error 126 "Index is corrupted" from storage engine InnoDB', DamagedError),
             (1030, "Got error 5 - 'Input/output error' from storage engine", UnreadableError),
             (1030, "Got error 28 - 'No space left on device' from storage engine", BackendError),
+            (1030, 'Got error 194 "Tablespace is missing for a table" from storage engine InnoDB', DamagedError),
+            (1030, "Got error 194 - 'Out of memory in storage engine' from storage engine", BackendError),
+            (1034, "Incorrect key file for table '/tmp/#sql_1_0.MYI'; try to repair it", BackendError),
+            (1146, "Table '/tmp/#sql1_2_3' doesn't exist", BackendError),
             (1064, "syntax", BackendError),
         ):
             self.assertIs(type(dialect.failure(OperationalError(number, text))), kind, (number, text))
