@@ -169,6 +169,9 @@ class SQLite(SeekingDialect):
         (pages,) = connection.execute("PRAGMA page_count").fetchone()
         if not pages:  # only possible in an empty file
             connection.execute(f"PRAGMA auto_vacuum = {INCREMENTAL}")
+        else:
+            (page_bytes,) = connection.execute("PRAGMA page_size").fetchone()
+            self.files.note_content(pages * page_bytes)
         (mode,) = connection.execute("PRAGMA journal_mode = WAL").fetchone()
         if mode != "wal":
             raise BackendError(f"{self.display_url}: the file system does not support SQLite's WAL mode")
@@ -318,6 +321,7 @@ class SQLite(SeekingDialect):
                 if self._note_error(error):
                     connection.invalidate()
                 raise self.failure(error) from error
+            self.files.note_content(self.stored_bytes(connection))
             if free > PAGES_MOVED:
                 self._checkpoint_if_due(connection)
                 return False
@@ -332,6 +336,7 @@ class SQLite(SeekingDialect):
                 if self._free_bytes() < (needed := 2 * self.stored_bytes(connection)):
                     raise BackendError(f"{self.display_url}: rewriting the file needs {(needed >> 30) + 1} GB of room")
                 connection.exec_driver_sql("VACUUM")
+                self.files.note_content(self.stored_bytes(connection))
             self._is_vacuumed = True
             self._is_vacuumed = not self._checkpoint(connection, "TRUNCATE")
         return not self._is_vacuumed
@@ -427,6 +432,7 @@ class SQLite(SeekingDialect):
         finally:
             connection.exec_driver_sql(f"PRAGMA busy_timeout = {BUSY_TIMEOUT_S * 1000:.0f}")
             self.files.remember()  # only a checkpoint changes the length of the main file
+        self.files.note_content(self.stored_bytes(connection))
         return not busy
 
     def _lock(self) -> int:

@@ -6,6 +6,7 @@ import contextlib
 import errno
 import os
 import shutil
+import sqlite3
 from collections.abc import Callable
 from contextlib import closing
 from itertools import count
@@ -44,6 +45,22 @@ class FilesTests(SynchronousTestCase):
             change()
             self.assertRaises(DamagedError, self.backend.size)
             self.assertRaises(DamagedError, self.backend.sync)
+
+    def test_shortened_by_checkpoint(self) -> None:
+        """If a reader has delayed the end of a defragmentation, another program's checkpoint may shorten the file."""
+        self.backend.sync()
+        before_bytes = self.path.stat().st_size
+        with closing(sqlite3.connect(self.path, isolation_level=None)) as other:
+            other.execute("BEGIN")
+            other.execute("SELECT 1 FROM revisions").fetchall()
+            self.backend.write(Batch(records={(Bucket.META, name): None for name in RECORDS}))
+            while not self.backend.defragment():
+                pass
+            other.execute("COMMIT")
+            other.execute("PRAGMA wal_checkpoint(PASSIVE)").fetchall()
+        self.assertLess(self.path.stat().st_size, before_bytes)
+        self.backend.size()
+        self.backend.sync()
 
     def test_failed_reads(self) -> None:
         """Reads that fail everywhere, or now here and now there, may pass. A bad sector does not."""

@@ -37,6 +37,7 @@ class SQLiteFiles:
         self._path = path
         self._lock = lock
         self._seen: os.stat_result | None = None  # the main file of the open database
+        self._content_bytes = 0  # of all its pages, including those that are only in the -wal file
 
     # --- while the database is open --------------------------------------------------------------------
 
@@ -46,6 +47,10 @@ class SQLiteFiles:
             found = os.stat(self._path)
             if self._seen is None or os.path.samestat(found, self._seen):
                 self._seen = found
+
+    def note_content(self, size_bytes: int) -> None:
+        """Note the size of all pages. Any checkpoint may shorten the main file to that, even another program's."""
+        self._content_bytes = size_bytes
 
     def forget(self) -> None:
         """The database is closed, so another file may take its place."""
@@ -67,7 +72,7 @@ class SQLiteFiles:
             return
         if not os.path.samestat(found, self._seen):
             raise DamagedError(f"{self._path} was replaced while the member was using it")
-        if found.st_size < self._seen.st_size:
+        if found.st_size < min(self._seen.st_size, self._content_bytes):
             raise DamagedError(f"{self._path} was truncated while the member was using it")
 
     # --- while it is closed ----------------------------------------------------------------------------
