@@ -2,19 +2,22 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.postgresql.schemacase import OnPostgreSQL
-from tests.support.servers.postgresql import new_schema
+from tests.support.servers.postgresql import Server, connect, new_schema
 from tests.support.storage.checksums import ChecksumCases
 from tests.support.walcase import entries
 from tests.unit.server.integrity.damage import FaultCase, SQLDamage
 from twistedkv.raft.messages import HardState, SnapshotMeta
 from twistedkv.server.integrity.faults import Repair
 from twistedkv.state.apply import META_APPLIED_INDEX, META_INSTALLED
-from twistedkv.storage.backend import BackendError, Bucket
+from twistedkv.storage.backend import BackendError, Bucket, DamagedError
 from twistedkv.storage.postgresql.log import PostgreSQLWithLog
 from twistedkv.storage.sql.backend import SQLBackend
+from twistedkv.storage.sql.checks.tables import recreate_tables
 from twistedkv.storage.sql.log import table as logtable
 from twistedkv.storage.sql.log.table import WALDatabase
 from twistedkv.storage.wal.format import Recovered
@@ -72,3 +75,30 @@ class PostgreSQLCheckTests(SQLDamage, FaultCase):
 
 class ChecksumTests(ChecksumCases, OnPostgreSQL, SynchronousTestCase):
     """Damage to the tables."""
+
+
+class DamagedFileTests(SynchronousTestCase):
+    """Files of the server that a member reads as soon as it opens its database."""
+
+    def test_tables_are_usable_again(self) -> None:
+        """A corrupt or missing file is damage, and healing can still open the database to fill it."""
+        server = Server()
+        self.addCleanup(server.remove)
+        backend = SQLBackend(PostgreSQLWithLog(server.url))
+        self.addCleanup(backend.close)
+        backend.open()
+        for relation, damage in (
+            ("revisions_pkey", lambda path: path.write_bytes(b"\xff" * path.stat().st_size)),
+            ("revisions", Path.unlink),
+        ):
+            backend.close()
+            with connect(server.url) as connection:
+                [(file,)] = connection.execute("SELECT pg_relation_filepath(%s)", (relation,))
+                connection.execute("CHECKPOINT")
+            server.stop()
+            damage(server.data / str(file))
+            server.start()
+            self.assertRaises(DamagedError, backend.open)
+            recreate_tables(backend.dialect)
+            backend.open()
+            backend.replace(())

@@ -33,6 +33,7 @@ from sqlalchemy import (
     cast,
     event,
     func,
+    inspect,
     literal_column,
     select,
 )
@@ -54,7 +55,15 @@ from twistedkv.storage.postgresql.locks import ADVISORY_LOCK, keys_of
 from twistedkv.storage.postgresql.url import ENCODING, LOCATION
 from twistedkv.storage.postgresql.views import PostgreSQLExpressions
 from twistedkv.storage.sql.dialect import IN_USE, Query, SeekingDialect, constant
-from twistedkv.storage.sql.schema import DELETED, HEAD_BYTES, key_revisions, metadata, revisions, schema_version
+from twistedkv.storage.sql.schema import (
+    DELETED,
+    HEAD_BYTES,
+    key_revisions,
+    metadata,
+    revisions,
+    schema_version,
+    view_queries,
+)
 from twistedkv.storage.wal.base import NO_ANSWER, NO_ANSWER_S
 
 if TYPE_CHECKING:
@@ -69,9 +78,12 @@ TABLE_WAIT_S = 5.0  # for a table that another session has locked
 # after deadlock_timeout, by default one second.
 WHOLE_TABLE_WAIT_S = 2.5
 STATE_SILENCE_S = 10  # see _END_IF_SILENT
-LOCK_NOT_AVAILABLE = "55P03"  # SQLSTATE, as are the next two
+LOCK_NOT_AVAILABLE = "55P03"  # SQLSTATE, as are the next three
 DAMAGE = ("XX001", "XX002", "42P01")  # data_corrupted, index_corrupted, undefined_table
 IO_ERROR = "58030"
+UNDEFINED_FILE = "58P01"
+# A missing library or an unmounted tablespace has that state, too. The path is the same in all languages.
+TABLE_FILE = re.compile(r"\bbase/\d+/\d+")
 MIN_ROWS_TO_COPY = 10  # from this number on, COPY is faster than INSERT; with 1,000 rows three times as fast
 COPIED_BYTES = 1 << 20  # are joined and sent at a time
 ROWS_PER_FETCH = 256  # the driver keeps the interpreter lock while it converts them
@@ -433,6 +445,14 @@ class PostgreSQL(SeekingDialect):
             connection.exec_driver_sql("ROLLBACK TO SAVEPOINT truncation")
             super().empty(connection, tables)
 
+    def drop_if_damaged(self, connection: Connection, tables: Sequence[Table]) -> None:
+        # Opening the database reads the tables, so it may fail until they have new files. TRUNCATE creates those
+        # without reading the old ones, and keeps views and grants. The member replaces no view without its record.
+        existing = inspect(connection).get_table_names()
+        emptied = [table for table in tables if table.name in existing and table is not view_queries]
+        if emptied:
+            self.empty(connection, emptied)
+
     def sync(self, connection: Connection) -> None:
         # Every commit is durable already. Another commit shows that the session, and so all earlier commits, survived.
         connection.exec_driver_sql(f"UPDATE {schema_version.name} SET version = version")
@@ -494,7 +514,8 @@ class PostgreSQL(SeekingDialect):
         return not self._to_defragment
 
     def is_damage(self, cause: BaseException | None) -> bool:
-        return getattr(cause, "sqlstate", None) in DAMAGE
+        state = getattr(cause, "sqlstate", None)
+        return state in DAMAGE or (state == UNDEFINED_FILE and TABLE_FILE.search(str(cause)) is not None)
 
     def is_read_error(self, cause: BaseException | None) -> bool:
         return getattr(cause, "sqlstate", None) == IO_ERROR

@@ -252,7 +252,7 @@ class Dialect(ABC):
             connection.execute(delete(table))
 
     def drop_if_damaged(self, connection: Connection, tables: Sequence[Table]) -> None:  # noqa: B027
-        """Drop those of ``tables`` that may be too damaged for :meth:`empty`. The caller creates them again."""
+        """Drop or empty those of ``tables`` that may be too damaged to be read. The caller creates missing ones."""
 
     def replacing(self, connection: Connection) -> AbstractContextManager[None]:
         """Surrounds the transaction that replaces all data, which may be huge and slow."""
