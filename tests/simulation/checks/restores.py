@@ -58,6 +58,8 @@ def _restore(world: Any, target: Target) -> int:
     world.checks.has_keys_and_leases(name, loaded)
     if target.revision not in (None, revision) or target.last not in (None, index):
         raise Violation(f"{name} has revision {revision} after entry {index}")
-    if target.time_ms is not None and truth.reached_s[revision] > target.time_ms / 1000 + 1:
+    if target.time_ms is None or world.counts["clock"]:
+        return revision  # the times in the backups are those of the members' clocks, and one has been wrong
+    if truth.reached_s[revision] > target.time_ms / 1000 + 1:
         raise Violation(f"{name} has revision {revision}, which was reached later: {truth.reached_s[revision]}")
     return revision

@@ -1,8 +1,8 @@
 """The data that can replace a damaged database, and how it takes that database's place. Everything here blocks.
 
-Tables on a server are replaced in one transaction. A file may be too damaged for that, so it is set aside under another
-name, and put back if the new one cannot be written or read. A crash in between leaves an empty database and the file
-that was set aside; the next start examines both.
+Tables on a server are replaced in one transaction. Only if their damage prevents that are they emptied or created again
+first. A file is set aside under another name, and put back if the new one cannot be written or read. A crash in
+between leaves an empty database and the file that was set aside; the next start examines both.
 """
 
 from __future__ import annotations

@@ -158,7 +158,8 @@ class GrpcCall(Call, Stream):
 
     def abandon(self) -> None:
         # A message may have been sent in part, so trailers would be invalid. Of all codes for a reset, gRPC's clients
-        # report only this one as UNAVAILABLE, after which they repeat a read or resume a watch.
+        # report only this one as UNAVAILABLE, after which they repeat a read or resume a watch. They may repeat any
+        # call that ends this way, so only reads and watches may be abandoned.
         if self.stream_id in self.connection.streams:
             self.connection.reset(self, ErrorCode.REFUSED_STREAM)
         Call.abandon(self)
