@@ -91,6 +91,7 @@ class SnapshotInstaller:
         if path is None:
             raise InvariantError(f"there is no file for the snapshot at {meta.index}, which Raft has accepted")
         self.apply_queue.interrupt()
+        former_applied = self.apply_queue.applier.applied_index
         failure = RepeatedError()
         while True:
             try:
@@ -112,7 +113,7 @@ class SnapshotInstaller:
         self.sweeper.restored(loaded.compaction_done)
         while True:
             try:
-                await self.writer.run(partial(_begin_wal_behind, meta, ready))
+                await self.writer.run(partial(_begin_wal_behind, meta, ready, former_applied))
                 break
             except WALUnavailableError as error:
                 if failure.is_new(error):
@@ -140,17 +141,21 @@ class SnapshotInstaller:
             await self._retry
 
 
-def _begin_wal_behind(meta: SnapshotMeta, ready: Ready, wal: DurableWAL) -> None:
+def _begin_wal_behind(meta: SnapshotMeta, ready: Ready, former_applied: int, wal: DurableWAL) -> None:
     """Make the WAL start after the snapshot. Runs on the WAL's thread.
 
     If the disk is full it may fail half-way. It can be repeated.
+
+    Args:
+        former_applied: the applied index of the state that the snapshot has replaced.
     """
     if ready.hard_state is not None:
-        wal.append(ready.hard_state, ())
+        # The new commit index comes last. After a crash, it would otherwise point beyond the end of the WAL, or make
+        # old entries count as committed that the snapshot replaces.
+        wal.append(ready.hard_state._replace(commit=former_applied), ())
     wal.save_snapshot(meta)
     wal.release(meta.index)
-    if ready.entries:
-        wal.append(None, ready.entries)
+    wal.append(ready.hard_state, ready.entries)
 
 
 def finish_installation(wal: DurableWAL, recovered: Recovered, installed: int, meta: SnapshotMeta) -> Recovered:

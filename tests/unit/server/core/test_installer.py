@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 from pathlib import Path
 
 from twisted.internet.defer import Deferred
@@ -165,6 +166,29 @@ class SnapshotInstallerTests(SynchronousTestCase):
         )
         self.stop()
         self.assertEqual([each.index for each in self.log().entries], [index + 1])
+
+    def test_a_crash_after_each_record_of_the_log(self) -> None:
+        """The log never counts an entry as committed that it lacks, or that the snapshot replaces."""
+        self.receive()
+        index = self.copy.meta.index
+        message = Message(MessageType.APPEND, ME, sender=LEADER, term=5, index=index, log_term=2, commit=index + 1)
+        message.entries = [Entry(5, index + 1, self.put(b"k").SerializeToString())]
+        self.member.cluster.replication.received(message)
+        wal, copies = self.member.wal.writer.wal, []
+        write = wal._write
+
+        def write_and_copy(*arguments: object) -> None:
+            write(*arguments)
+            copies.append(shutil.copytree(self.station.directory, self.mktemp()))
+
+        self.patch(wal, "_write", write_and_copy)
+        self.clock.advance(0)
+        self.assertGreater(len(copies), 2)
+        for directory in copies:
+            crashed, recovered = WAL.open(Path(directory), keyring=None)
+            crashed.close()
+            self.assertLessEqual(recovered.hard_state.commit, recovered.last_index)
+        self.assertEqual(recovered.hard_state.commit, index + 1)
 
     def test_nobody_hears_of_it_before_it_is_durable(self) -> None:
         """The leader is notified once database and log are durable; heartbeats are answered meanwhile."""
