@@ -72,6 +72,7 @@ class RaftNode(RaftState):
         self._as_leader: Leader | None = None  # only while this node is the leader
         self._election_elapsed = 0  # ticks since the last message of a leader, or vote for a candidate
         self._election_timeout = 0
+        self._leaderless_ticks = 0  # since a leader was known, or this node has campaigned
         self._taken: Ready | None = None  # the last Ready, until advance()
         self._delayed_snapshot: Message | None = None  # a snapshot message that must wait for advance()
         self._hard_state = HardState(self.term, self.vote, log.committed)  # as last reported to the driver
@@ -122,10 +123,11 @@ class RaftNode(RaftState):
                 self._become_follower(self.term, NO_MEMBER)
             return
         self._election_elapsed += 1
+        self._leaderless_ticks = self._leaderless_ticks + 1 if self.leader == NO_MEMBER else 0
         if self._election_elapsed < self._election_timeout:
             return
         if self._is_promotable and not self._defers_to_others():
-            self._election_elapsed = 0
+            self._election_elapsed = self._leaderless_ticks = 0
             self.campaign()
         elif self._is_promotable or self.config.forgets_leader:
             self.leader = NO_MEMBER
@@ -134,8 +136,8 @@ class RaftNode(RaftState):
         """Whether this node starts no election although its timeout has passed, because it is stuck."""
         if self.stuck is Stuck.APPLYING:
             # Not for ever: the others may be stuck, too, or may lack entries that only this node can give them.
-            overdue_ticks = self._election_elapsed - self._election_timeout
-            return overdue_ticks < _DEFERENCE_TIMEOUTS * self.config.election_ticks
+            # The election timer cannot tell for how long, because each of their new terms resets it.
+            return self._leaderless_ticks < _DEFERENCE_TIMEOUTS * self.config.election_ticks
         # It could not store its own vote, and its higher term would depose the leader when the disk is back.
         return self.stuck is Stuck.WRITING
 

@@ -171,6 +171,18 @@ class ElectionTests(SynchronousTestCase):
         node.report_stuck(Stuck.APPLYING)
         self.assertIn(self.ticks_until_campaign(node), range(6 * ELECTION_TICKS, 7 * ELECTION_TICKS))
 
+    def test_failed_elections_of_others_do_not_silence_it(self) -> None:
+        """Without pre-votes, a candidate that lacks entries begins one term after the other, and can never win."""
+        node = follower(1, 2, 3, pre_vote=False)
+        node.report_stuck(Stuck.APPLYING)
+        has_campaigned = False
+        for ticks in range(1, 20 * ELECTION_TICKS):
+            node.tick()
+            has_campaigned |= node.role is Role.CANDIDATE
+            if ticks % (2 * ELECTION_TICKS) == 0:
+                node.step(Message(MessageType.VOTE, 1, 3, term=node.term + 1))
+        self.assertTrue(has_campaigned)
+
     def test_it_refuses_a_transfer(self) -> None:
         """A leader of etcd cannot know that it is stuck."""
         node = follower(1, 2, 3)
