@@ -84,6 +84,7 @@ class Refill(RaftNode):
         self._leader_heard_at: int | None = None  # in ticks
         self._stuck_term = 0
         self._stuck_heartbeats = 0  # of that term, from a leader that counts on entries which this member lacks
+        self._last_counted_at: int | None = None  # in ticks; when the last of them has arrived
         self._borrower = NO_MEMBER  # only in the mode LENDING
         self._lending_ends_at = 0  # in ticks
 
@@ -176,6 +177,9 @@ class Refill(RaftNode):
         self.send(response)
 
     def _seek_new_term(self, leader: int) -> None:
+        if self._last_counted_at == self._ticks:
+            return  # reads cause heartbeats, too, and would use up the leader's time to hand over in a moment
+        self._last_counted_at = self._ticks
         if self._stuck_term != self.term:
             self._stuck_term = self.term
             self._stuck_heartbeats = 0

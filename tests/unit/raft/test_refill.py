@@ -85,9 +85,16 @@ class AskingTests(RefillCase):
             self.refill = refill_of(is_connected=is_connected)
             answers = []
             for _ in range(NEW_TERM_AFTER_HEARTBEATS + 1):
+                self.refill.tick()
                 answers += self.step(MessageType.HEARTBEAT, 2, term=2, commit=4)
             self.assertEqual([each.sender for each in answers if each.type is MessageType.TRANSFER_LEADER], successors)
             self.assertEqual([each.term for each in answers[-2:]], [2, 3])
+
+    def test_heartbeats_for_reads(self) -> None:
+        """A leader that confirms many reads has as much time to hand over as an idle one."""
+        for _ in range(10 * NEW_TERM_AFTER_HEARTBEATS):
+            self.step(MessageType.HEARTBEAT, 2, term=2, commit=4)
+        self.assertEqual(self.refill.term, 2)
 
     def test_snapshot_that_is_too_old(self) -> None:
         """It stores entries until the leader has committed one of its term, and then asks again."""
