@@ -145,7 +145,8 @@ class Proposals:
         if leading and self.node.role is not Role.LEADER:
             waiter.fail(NotLeaderError())
             return 0
-        if self.pending_bytes > MAX_PENDING_BYTES or self.waiting.size_bytes > MAX_WAITING_BYTES:
+        # The leader's own requests are few and small. If clients could crowd them out, no lease would expire.
+        if not leading and (self.pending_bytes > MAX_PENDING_BYTES or self.waiting.size_bytes > MAX_WAITING_BYTES):
             waiter.fail(TooManyRequestsError())
             return 0
         return self.new_id()
@@ -308,6 +309,7 @@ class Proposals:
             return
         for request_id, _ in expired:
             self.pending_bytes -= len(self._pending.pop(request_id, b""))  # if it was not proposed yet
+            self._leader_only.pop(request_id, None)
         for _, waiter in expired:
             self.metrics.proposals_failed += 1
             waiter.fail(self._timeout_error(now_s))

@@ -323,6 +323,16 @@ class LeaderTests(ProposalsCase):
         self.proposals.add(put(b"much too late"), refused, leading=True)
         self.assert_error(refused, NotLeaderError)
 
+    def test_clients_cannot_crowd_out_the_leader(self) -> None:
+        """Expired leases are revoked even while the requests of clients are refused for their size."""
+        self.patch(proposals, "MAX_PENDING_BYTES", 50)
+        self.lead()
+        self.add(b"k" * 60)
+        self.assert_error(self.add(), TooManyRequestsError)
+        own = RecordedResult()
+        self.proposals.add(put(b"own"), own, leading=True)
+        self.assertFalse(own.done)
+
     def test_leader_only_requests_time_out(self) -> None:
         """A leader-only request times out like any other, and does not fail a second time."""
         self.lead()
