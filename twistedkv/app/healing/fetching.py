@@ -60,8 +60,11 @@ class Fetcher:
             observer=None,
             accepts_any_member=True,  # the list of members was in the database
         )
-        # After a crash during an installation, the commit index is that of a snapshot which only the database had.
-        commit = min(recovered.hard_state.commit, recovered.last_index)
+        commit = recovered.hard_state.commit
+        if commit > recovered.last_index:
+            # An earlier release has crashed during an installation. The index is that of a snapshot which only the
+            # database had, and says nothing about the entries in the log.
+            commit = recovered.snapshot.index
         self._node = Refill(
             self.platform.raft_config(self.config, identity.NodeID),
             RaftLog(recovered.entries, recovered.snapshot.index, recovered.snapshot.term),
@@ -186,7 +189,8 @@ class Fetcher:
             if ready.must_sync:
                 await self.wal_worker.run(self.wal.append, ready.hard_state, ready.entries)
                 self._note_written(ready)
-            self._peers.send([*ready.messages, *ready.responses])
+            if self.wal.is_owned:  # otherwise a standby may have voted in a later term; the senders ask again
+                self._peers.send([*ready.messages, *ready.responses])
             self._node.advance(ready)
         self._is_driving = False
 

@@ -11,6 +11,7 @@ As soon as an examination finds the database sound, the member runs with it.
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import AbstractContextManager, nullcontext, suppress
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING
@@ -28,9 +29,11 @@ from twistedkv.app.healing.replacement import OwnLog, Replacement, fill
 from twistedkv.app.healing.state import Healing, State
 from twistedkv.app.platform import Platform
 from twistedkv.config.options import Config
+from twistedkv.errors import MustStopError
 from twistedkv.pb.etcdserver_pb2 import Metadata
 from twistedkv.server.etcdfiles.database import SnapshotDamagedError
 from twistedkv.server.ids import owner_records
+from twistedkv.server.persistence.walownership import CONFIRM_S
 from twistedkv.server.persistence.worker import StorageWorker
 from twistedkv.state.apply import Loaded
 from twistedkv.storage.backend import Backend, BackendError, DamagedError, DatabaseFiles, DatabaseUnavailableError
@@ -38,7 +41,8 @@ from twistedkv.storage.capabilities import Capabilities
 from twistedkv.storage.encryption.database import encrypted
 from twistedkv.storage.keyring import Keyring
 from twistedkv.storage.wal.base import DurableWAL
-from twistedkv.storage.wal.format import Recovered
+from twistedkv.storage.wal.format import Recovered, WALError
+from twistedkv.waiting.periodic import PeriodicCall
 from twistedkv.waiting.repeatederror import RepeatedError
 
 if TYPE_CHECKING:
@@ -114,12 +118,23 @@ class Healer:
         _log.warn("healing: {reason}; examining the whole database", reason=without_advice(self.healing.reason))
         await self.worker.run(write_note, self.config.data_dir, self._stamp(), self.healing.reason)
         try:
-            loaded = await self._heal()
+            with self._keeping_the_log():
+                loaded = await self._heal()
         except checks.MismatchError:
             await self.worker.run(delete_note, self.config.data_dir)
             raise
         await self.worker.run(delete_note, self.config.data_dir)
         return loaded
+
+    def _keeping_the_log(self) -> AbstractContextManager[None]:
+        """A server gives the log of a silent member to a standby, and one examination can take longer than it waits."""
+        if not self.wal.is_remote:
+            return nullcontext()
+        return PeriodicCall(self.platform.reactor, CONFIRM_S, self._try_to_confirm_owner)
+
+    async def _try_to_confirm_owner(self) -> None:
+        with suppress(WALError, MustStopError):  # if the error lasts, the next step of the healing raises it
+            await self.wal_worker.run(self.wal.confirm_owner)
 
     async def _heal(self) -> Loaded:
         if self.healing.is_recurring:
@@ -161,8 +176,7 @@ class Healer:
             count = count + 1 if self._is_beyond_use else 0
 
     async def _examine(self) -> None:
-        # A server gives the log of a silent member to a standby, and the database then belongs to that process.
-        await self.wal_worker.run(self.wal.confirm_owner)
+        await self.wal_worker.run(self.wal.confirm_owner)  # the database belongs to the process that has the log
         began_s = self._now_s()
         if self._distrusts_until_s is not None and began_s < self._distrusts_until_s:
             self._finding = Finding(Verdict.DAMAGED, error=DamagedError(self.healing.reason))
@@ -311,6 +325,7 @@ class Healer:
 
     async def _replace(self, replacement: Replacement) -> None:
         """Fill the database and examine it. If either fails, put the former file back."""
+        await self.wal_worker.run(self.wal.confirm_owner)  # a standby may have taken over during the last examination
         former, was_damaged = self._finding, self._is_proven
         identity = Metadata.FromString(self.recovered.metadata)
         marks = owner_records(identity.NodeID, identity.ClusterID, identity.History)

@@ -11,6 +11,7 @@ from twisted.logger import Logger
 
 from twistedkv.errors import InvariantError, MustStopError
 from twistedkv.storage.backend import DamagedError, DatabaseUnavailableError, UnreadableError
+from twistedkv.storage.encryption.sources import KeysUnavailableError
 from twistedkv.storage.mvcc.fetching import RowsGoneError
 from twistedkv.storage.wal.base import WALFailedError, WALUnavailableError
 
@@ -81,12 +82,15 @@ class Healing:
         """Whether a start that has failed with this error is worth repeating.
 
         A disk that fails to read the database also fails to read the log and the keys. And a member that has only
-        stopped for an examination must outlast an outage of its database server, as it would have done while running.
+        stopped for an examination must outlast an outage of its database server or of the source of its encryption
+        keys, as it would have done while running.
         """
         if isinstance(error, MustStopError | WALFailedError):
             return False
         if isinstance(error, DatabaseUnavailableError | WALUnavailableError):
             return self.state is not State.SOUND
+        if isinstance(error, KeysUnavailableError) and self.was_running:
+            return True
         cause: BaseException | None = error
         while cause is not None:
             if isinstance(cause, UnreadableError) or (isinstance(cause, OSError) and cause.errno == errno.EIO):

@@ -15,6 +15,10 @@ _MAX_BYTES: Final = 1 << 16
 _MAKE: Final = "`openssl rand -base64 32` prints a new key"
 
 
+class KeysUnavailableError(BackendError):
+    """The file with the keys cannot be read, or their command has failed. A later attempt may succeed."""
+
+
 def keyring_of(config: Config) -> Keyring | None:
     """See :func:`read_keyring`."""
     return read_keyring(config.encryption_key_file, config.encryption_key_command)
@@ -38,9 +42,9 @@ def read_keyring(file: str, command: str) -> Keyring | None:
             with open(file, "rb") as opened:
                 text = opened.read(_MAX_BYTES).decode("latin-1")
     except OSError as error:
-        raise BackendError(f"cannot read the encryption key in {file}: {error.strerror}") from error
+        raise KeysUnavailableError(f"cannot read the encryption key in {file}: {error.strerror}") from error
     except ValueError as error:
-        raise BackendError(
+        raise KeysUnavailableError(
             f"--encryption-key-command {error}; run it yourself, and note that it gets no shell"
         ) from None
     return Keyring(_parse_keys(text, source), source)

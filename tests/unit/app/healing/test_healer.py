@@ -15,6 +15,7 @@ from twistedkv.app.healing import healer, state
 from twistedkv.app.healing.note import NOTE_NAME
 from twistedkv.storage.backend import BackendError, DamagedError, DatabaseUnavailableError, UnreadableError
 from twistedkv.storage.memory import MemoryBackend
+from twistedkv.storage.wal.files import WAL
 
 MALFORMED = DamagedError("the database is malformed")
 
@@ -66,6 +67,21 @@ class PassingErrorTests(HealingCase):
         machine.read_error = None
         self.assert_whole()
         self.assertEqual(machine.replacements, 0)
+
+    def test_keys_that_are_away(self) -> None:
+        """A member that has stopped for an examination waits for its encryption keys. A first start does not."""
+        option, path = write_keys(Path(self.mktemp()), OLD).removeprefix("--").split("=")
+        (machine,) = self.cluster(1, {**SHORT_LOG, option: path})
+        away = Path(path).rename(self.mktemp())
+        machine.fail_reads(MALFORMED, is_passing=True)
+        self.run_for(5)
+        machine.read_error = None
+        away.rename(path)
+        self.assert_whole()
+        self.stop(machine)
+        Path(path).unlink()
+        machine.service.startService()
+        self.assertIsInstance(self.successResultOf(machine.service.when_failed()), BackendError)
 
     def test_replacement_is_undone(self) -> None:
         """If the new file fails just like the old one, the old one gets its place back."""
@@ -186,6 +202,42 @@ class DamageTests(HealingCase):
         machine.memory, machine.read_error = other.memory, MALFORMED
         machine.service.startService()
         self.assertIn("belongs to member", str(self.successResultOf(machine.service.when_failed())))
+
+
+class RemoteLogTests(HealingCase):
+    """The member's log is on a server, which gives it to a standby if the member is silent."""
+
+    def test_long_examination(self) -> None:
+        """The member keeps its log. Otherwise two processes would take it from each other, and neither would heal."""
+        (machine,) = self.cluster(1, {})
+        confirmed_s: list[float] = []
+        self.patch(WAL, "is_remote", True)
+        self.patch(WAL, "confirm_owner", lambda _: confirmed_s.append(self.reactor.seconds()))
+        slow = HeldWorker()
+        self.patch(machine, "new_worker", lambda name: slow if name == "database" else InlineWorker())
+        machine.fail_reads(MALFORMED, is_passing=True)
+        self.until(lambda: self.has_logged("examining the whole database"))
+        slow.held = True
+        self.run_for(10)
+        silent_s = self.reactor.seconds() - confirmed_s[-1]
+        machine.read_error = None
+        slow.release()
+        self.assert_whole()
+        self.assertLess(silent_s, 1)
+
+    def test_no_answers_without_the_log(self) -> None:
+        """A member that waits for the data answers no leader while another process may have its log, and its vote."""
+        self.cluster(2, SHORT_LOG)
+        leader = self.leader()
+        machine = next(each for each in self.machines if each is not leader)
+        machine.fail_reads(MALFORMED, is_passing=False)
+        self.until(lambda: not machine.is_running)
+        term = leader.member.wal.node.term
+        self.patch(WAL, "is_owned", False)
+        self.run_for(20)
+        self.assertEqual((leader.member.wal.node.term, machine.replacements), (term, 0))
+        self.patch(WAL, "is_owned", True)
+        self.assert_whole()
 
 
 class FileTests(HealingCase):
