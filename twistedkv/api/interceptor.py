@@ -49,19 +49,21 @@ class Interceptor:
         self._leaderless: IDelayedCall | None = None  # runs while there is no leader
         self._is_learner = False  # when the checks were last set
         self._open_calls = OpenCalls(self.access, self.log_failure)
+        self._stop_observing: Callable[[], None] | None = None  # set while this is started
 
     def start(self) -> None:
         """Start checking. Must be called before the first call arrives."""
         self.table.set_leader_check(self._with_leader)
-        self.member.leader_changes.append(self.update)
+        self._stop_observing = self.member.reactions.observe_leader(self.update)
         self.access.changes.append(self._auth_changed)
         self._set_checks()
         self.update()
 
     def stop(self) -> None:
         """Cancel the timer and ignore later changes of the leader."""
-        if self.update in self.member.leader_changes:
-            self.member.leader_changes.remove(self.update)
+        if self._stop_observing is not None:
+            self._stop_observing()
+            self._stop_observing = None
             self.access.changes.remove(self._auth_changed)
         self._wait_for_leader(False)
         self.access.stop()

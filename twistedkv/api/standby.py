@@ -33,7 +33,7 @@ def refused_methods(error: KVError | None = None) -> MethodTable:
 
     declared = [each for each in vars(methods).values() if isinstance(each, Method)]
     return MethodTable(
-        [*(ServerMethod(each, refuse) for each in declared), *health_methods(is_serving=lambda: False, changes=[])]
+        [*(ServerMethod(each, refuse) for each in declared), *health_methods(is_serving=lambda: False, observe=None)]
     )
 
 

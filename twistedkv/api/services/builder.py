@@ -140,7 +140,7 @@ def all_methods(
         *history.methods(),
         *authors.methods(),
         *certificates,
-        *health_methods(is_serving=lambda: not member.watchdog.is_stuck, changes=member.leader_changes),
+        *health_methods(is_serving=lambda: not member.watchdog.is_stuck, observe=member.reactions.observe_leader),
     ]
     reflection = ReflectionService(method.path.split("/")[1] for method in methods)
     return MethodTable([*methods, *reflection.methods()])

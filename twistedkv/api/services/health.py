@@ -26,12 +26,15 @@ _SERVING: Final = HealthCheckResponse(status=HealthCheckResponse.SERVING)
 _NOT_SERVING: Final = HealthCheckResponse(status=HealthCheckResponse.NOT_SERVING)
 _SERVICE_UNKNOWN: Final = HealthCheckResponse(status=HealthCheckResponse.SERVICE_UNKNOWN)
 
+Observe = Callable[[Callable[[], None]], Callable[[], None]]
+"""Registers an observer, and returns the function that removes it."""
 
-def health_methods(*, is_serving: Callable[[], bool], changes: list[Callable[[], None]]) -> list[ServerMethod]:
+
+def health_methods(*, is_serving: Callable[[], bool], observe: Observe | None) -> list[ServerMethod]:
     """The methods of the service, for the method table.
 
     Args:
-        changes: the functions that are called when the result of ``is_serving`` may have changed.
+        observe: its observers are called when the result of ``is_serving`` may have changed. None if it never does.
     """
 
     def status() -> HealthCheckResponse:
@@ -58,8 +61,8 @@ def health_methods(*, is_serving: Callable[[], bool], changes: list[Callable[[],
                 sent = status()
                 call.send(sent.SerializeToString())
 
-        changes.append(send_if_changed)
-        call.on_cancel = lambda: changes.remove(send_if_changed)
+        if observe is not None:
+            call.on_cancel = observe(send_if_changed)
         send_if_changed()
 
     return [ServerMethod(_CHECK, check), ServerMethod(_LIST, list_all), ServerMethod(_WATCH, watch)]

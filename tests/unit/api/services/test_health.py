@@ -19,9 +19,13 @@ class HealthServiceTests(SynchronousTestCase):
         self.is_serving = True
         self.changes: list[Callable[[], None]] = []
 
+    def observe(self, observer: Callable[[], None]) -> Callable[[], None]:
+        self.changes.append(observer)
+        return lambda: self.changes.remove(observer)
+
     def call(self, method: str, service: str) -> RecordedCall:
         """Make a call for one service name."""
-        offered = health_methods(is_serving=lambda: self.is_serving, changes=self.changes)
+        offered = health_methods(is_serving=lambda: self.is_serving, observe=self.observe)
         methods = {each.path.rpartition("/")[2]: each for each in offered}
         return RecordedCall(methods[method], HealthCheckRequest(service=service).SerializeToString()).run()
 
