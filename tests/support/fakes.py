@@ -131,7 +131,7 @@ class Wire:
 class Recorder(Protocol):
     """Records all events. ``reply``, if set, computes the response to received data."""
 
-    request_bytes = unread_bytes = 0
+    request_bytes = blocked_bytes = sent_bytes = 0
 
     def __init__(self, reply: Callable[[bytes], bytes] | None = None) -> None:
         self.reply = reply
@@ -182,7 +182,7 @@ class FakeGrpc:
     ``quit`` for a close, and ``crash`` raises an exception, which the real class never does.
     """
 
-    request_bytes = unread_bytes = 0
+    request_bytes = blocked_bytes = sent_bytes = 0
 
     def __init__(self, peer: Peer) -> None:
         self.peer = peer

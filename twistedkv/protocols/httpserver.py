@@ -152,6 +152,7 @@ class HTTP1Connection(Protocol):
     # Defaults on the class save memory: thousands of connections may be idle or waiting for an event.
     on_writable: Callable[[], None] | None = None
     request_bytes = 0  # of a body that arrives in pieces, until it is answered; or of a WebSocket message
+    sent_bytes = 0  # passed to the transport so far
     _was_blocked = False  # since the last flush, so a stream may wait for ``on_writable``
     _body: Body | None = None  # decodes the body that is being received
     _upload: Upload | None = None  # receives it
@@ -180,9 +181,9 @@ class HTTP1Connection(Protocol):
         return not self._blocked and self._out_bytes < MAX_UNSENT_BYTES
 
     @property
-    def unread_bytes(self) -> int:
-        """The size of the output, if it waits until the client reads."""
-        return self._out_bytes if self._blocked else 0
+    def blocked_bytes(self) -> int:
+        """Like :attr:`unsent_bytes`, but 0 while the output only waits for its turn."""
+        return self.unsent_bytes if self._blocked else 0
 
     @property
     def unsent_bytes(self) -> int:
@@ -478,6 +479,7 @@ class HTTP1Connection(Protocol):
     def _write_output(self) -> None:
         if self._out_bytes > PIECE_BYTES:
             self._out_bytes -= PIECE_BYTES
+            self.sent_bytes += PIECE_BYTES
             self._since_s = self._server.clock.seconds()  # the client is not idle while it reads
             self._server.write_batch.mark(self)
             self.transport.write(b"".join(take(self._out, PIECE_BYTES)))
@@ -485,6 +487,7 @@ class HTTP1Connection(Protocol):
             out = b"".join(self._out)
             self._out.clear()
             self._out_bytes = 0
+            self.sent_bytes += len(out)
             self.transport.write(out)
 
     def _end(self) -> None:

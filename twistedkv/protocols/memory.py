@@ -25,8 +25,12 @@ class Client(Protocol):
         """The approximate memory of its incomplete requests and open calls."""
 
     @property
-    def unread_bytes(self) -> int:
-        """The size of the output that waits until the client reads; 0 while it only waits for its turn."""
+    def blocked_bytes(self) -> int:
+        """The size of its unsent output if that waits until the client reads; 0 while it only waits for its turn."""
+
+    @property
+    def sent_bytes(self) -> int:
+        """How much of the output that had to wait has been sent, since the connection was opened."""
 
     def abort(self) -> None:
         """Close the connection at once."""
@@ -76,7 +80,8 @@ class RequestMemory:
 
 class _Backlog(NamedTuple):
     size_bytes: int
-    stalled_checks: int  # in a row at which it had not become smaller
+    sent_bytes: int  # see Client
+    stalled_checks: int  # in a row at which nothing more had been sent
 
 
 class StalledOutput:
@@ -115,7 +120,7 @@ class StalledOutput:
     def _check(self) -> None:
         self._timer = self._clock.callLater(CHECK_INTERVAL_S, self._check)
         self._backlogs = {
-            client: self._backlog_of(client) for client in self._clients() if client.unread_bytes > UNCOUNTED_BYTES
+            client: self._backlog_of(client) for client in self._clients() if client.blocked_bytes > UNCOUNTED_BYTES
         }
         stalled = {
             client: backlog.size_bytes
@@ -136,8 +141,8 @@ class StalledOutput:
             client.abort()
 
     def _backlog_of(self, client: Client) -> _Backlog:
-        size_bytes = client.unread_bytes
         before = self._backlogs.get(client)
-        if before is None or size_bytes < before.size_bytes:
-            return _Backlog(size_bytes, stalled_checks=0)
-        return _Backlog(size_bytes, before.stalled_checks + 1)
+        # The size of the backlog does not show whether a client reads, because new responses may replace the old ones.
+        if before is None or client.sent_bytes > before.sent_bytes:
+            return _Backlog(client.blocked_bytes, client.sent_bytes, stalled_checks=0)
+        return _Backlog(client.blocked_bytes, client.sent_bytes, before.stalled_checks + 1)

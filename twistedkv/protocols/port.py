@@ -142,10 +142,16 @@ class AcceptedConnection(Protocol):
         return 0 if protocol is None else protocol.request_bytes
 
     @property
-    def unread_bytes(self) -> int:
+    def blocked_bytes(self) -> int:
         """See :class:`~twistedkv.protocols.memory.Client`."""
         protocol = self._grpc or self._http1
-        return 0 if protocol is None else protocol.unread_bytes
+        return 0 if protocol is None else protocol.blocked_bytes
+
+    @property
+    def sent_bytes(self) -> int:
+        """See :class:`~twistedkv.protocols.memory.Client`."""
+        protocol = self._grpc or self._http1
+        return 0 if protocol is None else protocol.sent_bytes
 
     def resume(self) -> None:
         """Process the data that was held back, and resume reading unless the limit is reached again."""

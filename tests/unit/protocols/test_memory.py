@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from itertools import count
 
 from twisted.internet.testing import MemoryReactorClock
 from twisted.trial.unittest import SynchronousTestCase
@@ -158,6 +159,22 @@ class MemoryTests(SynchronousTestCase):
         self.wait(3 * STALLED_CHECKS, read)
         self.assertEqual(self.closed(), 3 * [False])
         self.assertLess(len(self.clients[0].received), 2 * LIMIT_BYTES)
+
+    def test_clients_that_read_as_much_as_they_ask_for(self) -> None:
+        """They are not closed, although their backlog does not become smaller."""
+        stream_ids = count(3, 2)
+
+        def read_and_ask() -> None:
+            stream_id = next(stream_ids)
+            credit = b"".join(frames.window_update(each, 20_000) for each in (0, 1))
+            for wire in self.wires:
+                wire.server.room = 200_000
+                wire.client.write(credit + h2_head("/30000", stream_id))
+
+        for _ in range(3):
+            self.connect(h2_request(LIMIT_BYTES))
+        self.wait(3 * STALLED_CHECKS, read_and_ask)
+        self.assertEqual(self.closed(), 3 * [False])
 
     def test_number_of_connections(self) -> None:
         """A further connection is not accepted, until another one is closed."""

@@ -67,6 +67,7 @@ class Outflow:
         "out",
         "paused",
         "prefix",
+        "pumped_bytes",
         "quick_bytes",
         "turns",
         "unsent_bytes",
@@ -87,6 +88,7 @@ class Outflow:
         self.turns: deque[Stream] = deque()  # streams with queued data and room in their own window
         self._dropped_turns = 0  # streams that were dropped while in ``turns``, since it was last cleaned
         self.unsent_bytes = 0  # sum of all queues
+        self.pumped_bytes = 0  # sent from the queues so far
         # Fast path: a stream that has sent nothing yet may send a DATA frame up to this size if it fits ``window``. 0
         # if the fast path cannot be used now.
         self.quick_bytes = 0
@@ -198,6 +200,7 @@ class Outflow:
             left -= size
             self.window -= size
             self.unsent_bytes -= size
+            self.pumped_bytes += size
             stream.send_delta -= size
             self.out += (_HEAD_PACK(size << 8, frames.DATA, stream.stream_id), *take(queue, size))
             if stream.stuffed and stream.queued_bytes <= self._send_buffer_bytes:

@@ -154,9 +154,14 @@ class ServerConnection(Connection[H]):
         return excess > 0 and excess > sum(nlargest(LARGE_RESPONSES, [s.queued_bytes for s in self.streams.values()]))
 
     @property
-    def unread_bytes(self) -> int:
+    def blocked_bytes(self) -> int:
         """The size of the responses that wait for the client's credit or for its socket; 0 while some can be sent."""
         return 0 if self.flow.can_pump else self.flow.unsent_bytes
+
+    @property
+    def sent_bytes(self) -> int:
+        """How much of the responses that had to wait has been sent."""
+        return self.flow.pumped_bytes
 
     def _decoder_only(self, block: bytes) -> None:
         """Decode a header block that we ignore, only to update the decoder's table. RFC 9113 §4.3."""
