@@ -1,8 +1,8 @@
 """Authentication and authorization of the v2 API's clients.
 
 Auth is off by default; a check then only reads one node of the tree. While it is on, each request is checked against
-this member's current state, so a revoked role takes effect with the next request. A read that has to wait keeps its
-:class:`Permit`, which is checked again whenever the read is about to get data.
+this member's current state, so a revoked role takes effect with the next request. A request that has to wait keeps its
+:class:`Permit`, which is checked again whenever the client is about to get data.
 
 Clients authenticate with HTTP basic authentication. If client certificates are required and a request has no
 ``Authorization`` field, the common name of the certificate is the user. All other clients have the role guest for keys,
@@ -51,6 +51,7 @@ class Permit(NamedTuple):
     recursive: bool = False
     user: str | None = None  # None: a guest, or anybody while auth was off
     password_hash: str | None = None  # that the client's password was checked against; None if it has sent none
+    write: bool = False  # otherwise it is for reading
 
 
 def basic_credentials(field: str) -> Credentials | None:
@@ -97,22 +98,23 @@ class V2AccessControl:
             key: the path after ``/v2/keys``, unchanged: "" and "/" are the root, and a trailing slash is kept.
             recursive: whether the request includes all keys below ``key``.
         """
+        write = request.method not in _READS
         if request.field("authorization"):
             user = await self._named_by_password(request)
             if user is None:
                 return None
-            permit = Permit(key, recursive, user.name, user.password)
+            permit = Permit(key, recursive, user.name, user.password, write=write)
         else:
             user = self._named_by_certificate(request)
-            permit = Permit(key) if user is None else Permit(key, recursive, user.name)
+            permit = Permit(key, write=write) if user is None else Permit(key, recursive, user.name, write=write)
         user = user or _GUEST
-        if self._allows(user, permit, write=request.method not in _READS):
+        if self._allows(user, permit):
             return permit
         _log.warn("permission denied: {user} has no access to {key}", user=user.name, key=key)
         return None
 
-    def may_still_read(self, permit: Permit) -> bool:
-        """Whether the holder of a permit may read its key in the current state."""
+    def is_still_valid(self, permit: Permit) -> bool:
+        """Whether the holder of a permit may use its key in the current state."""
         if self._checked_index != self._store.index:
             self._checked_index = self._store.index
             self._verdicts.clear()
@@ -123,7 +125,7 @@ class V2AccessControl:
         if permit not in self._verdicts:
             if len(self._verdicts) >= _MAX_VERDICTS:
                 self._verdicts.clear()
-            self._verdicts[permit] = self._may_read(permit)
+            self._verdicts[permit] = self._is_valid(permit)
         return self._verdicts[permit]
 
     async def may_administer(self, request: V2Request) -> bool:
@@ -143,15 +145,15 @@ class V2AccessControl:
         _log.warn("permission denied: {user} does not have the role root", user=user.name)
         return False
 
-    def _may_read(self, permit: Permit) -> bool:
+    def _is_valid(self, permit: Permit) -> bool:
         user = _GUEST if permit.user is None else self._find(stored_user, permit.user)
         if user is None or permit.password_hash not in (None, user.password):
             return False
-        return self._allows(user, permit, write=False)
+        return self._allows(user, permit)
 
-    def _allows(self, user: V2User, permit: Permit, *, write: bool) -> bool:
+    def _allows(self, user: V2User, permit: Permit) -> bool:
         roles = (self._find(stored_role, name) for name in user.roles or ())
-        return any(role.allows(permit.key, write, permit.recursive) for role in roles if role is not None)
+        return any(role.allows(permit.key, permit.write, permit.recursive) for role in roles if role is not None)
 
     async def _named_by_password(self, request: V2Request) -> V2User | None:
         """The user whose name and password the request has; None if they are wrong."""

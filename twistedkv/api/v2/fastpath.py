@@ -26,12 +26,12 @@ def responder_for(
     """Return what answers the requests for a key with this head, whose parts are those of a ``V2Request``."""
     if method in READS:
         try:
-            return _Reads(keys, parse(method, path, query, fields, b""), guest_permit(path), others)
+            return _Reads(keys, parse(method, path, query, fields, b""), guest_permit(method, path), others)
         except (FormError, V2Error):
             return others
     if method == "PUT" and not query and field_of(fields, "content-type") == FORM_TYPE:
         stored = stored_path(path)
-        return _Sets(keys, stored, start_of_request(method, stored), others)
+        return _Sets(keys, stored, start_of_request(method, stored), guest_permit(method, path), others)
     return others
 
 
@@ -56,14 +56,15 @@ class _Sets(NamedTuple):
     keys: KeysEndpoint
     path: str
     start: bytes  # of the encoded request
+    permit: Permit
     others: Responder
 
     def serve(self, body: bytes, peer: Peer, outlet: Outlet) -> Callable[[], None] | None:
         """See :class:`~twistedkv.protocols.http.Responder`."""
-        keys, path, start, others = self
+        keys, path, start, permit, others = self
         value = plain_value(b"value=", body)
         if value is None or not keys.access.open_to_all():
             return others.serve(body, peer, outlet)
         change = ValueSet(path, value.decode("utf-8", "surrogateescape"))
-        keys.set_value(change, start + value_field(value), outlet.respond)
+        keys.set_value(change, start + value_field(value), permit, outlet.respond)
         return None

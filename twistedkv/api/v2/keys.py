@@ -4,13 +4,14 @@ Reads are answered from this member's own tree; with ``quorum``, they are linear
 A request with ``wait`` is a :class:`~twistedkv.api.v2.watch.KeyWatch`.
 
 Sources: etcd 3.5 ``server/etcdserver/api/v2http/client.go``, ``server/etcdserver/v2_server.go``; reference: the
-responses of etcd 3.5.33. Different from it: ``quorum`` reads do not add an entry to the log.
+responses of etcd 3.5.33. Different from it: ``quorum`` reads do not add an entry to the log. And if a write is
+applied after its client has lost the permission, the response has no value that others may have written meanwhile.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final, NamedTuple
 
@@ -87,7 +88,7 @@ class KeysEndpoint:
         try:
             params = parse(*request[:5])
             if self.access.open_to_all():
-                return self.carry_out(params, guest_permit(request.path), respond, outlet)
+                return self.carry_out(params, guest_permit(request.method, request.path), respond, outlet)
             return self._check(params, request, respond, outlet)
         except Exception as error:
             self.fail(respond, error)
@@ -98,7 +99,8 @@ class KeysEndpoint:
     ) -> Callable[[], None] | None:
         """Answer a request that is allowed; see :meth:`serve`."""
         if params.method not in READS:
-            self.proposer.propose_v2(self._proposal(params), _Write(self, respond, params.no_value))
+            write = _Write(self, respond, params.no_value, permit, self.store.index)
+            self.proposer.propose_v2(self._proposal(params), write)
         elif params.quorum and params.method == "GET":
             self.reads.when_readable(partial(self._read_later, params, permit, respond), partial(self.fail, respond))
         elif params.wait:
@@ -107,14 +109,24 @@ class KeysEndpoint:
             return self._read(params, respond)
         return None
 
-    def set_value(self, change: ValueSet, fields: bytes, respond: Respond) -> None:
+    def set_value(self, change: ValueSet, fields: bytes, permit: Permit, respond: Respond) -> None:
         """Set the value of a key; ``fields`` is the same change as an encoded ``Request`` without id."""
-        self.proposer.propose_v2(fields, _Write(self, respond, False), decoded=change)
+        self.proposer.propose_v2(fields, _Write(self, respond, False, permit, self.store.index), decoded=change)
 
-    def written(self, respond: Respond, event: V2Event, no_value: bool) -> None:
-        """Send the response to a write; ``no_value``: only with its action."""
+    def written(self, respond: Respond, event: V2Event, *, no_value: bool, is_revoked: bool) -> None:
+        """Send the response to a write.
+
+        Args:
+            no_value: send only its action.
+            is_revoked: the client has lost its permission, so send only what it has written itself.
+        """
         try:
-            body = without_value(event.action) if no_value and event.action in _WRITES else self.encode_change(event)
+            if no_value and event.action in _WRITES:
+                body = without_value(event.action)
+            elif is_revoked:
+                body = event_json(_without_earlier_value(event), self._now_ns())
+            else:
+                body = self.encode_change(event)
             answer = sized(201 if event.is_created else 200, self._fields(event.etcd_index), body)
         except Exception as error:
             self.fail(respond, error)
@@ -170,7 +182,7 @@ class KeysEndpoint:
         return None
 
     def _read_later(self, params: KeyRequest, permit: Permit, respond: Respond) -> None:
-        if self.access.may_still_read(permit):
+        if self.access.is_still_valid(permit):
             self._read(params, respond)  # a listing runs to its end, even if the client disconnects
         else:
             self.fail(respond, _unauthorized())
@@ -260,9 +272,9 @@ def parse(method: str, path: str, query: str, fields: tuple[tuple[str, str], ...
     return parse_key_request(method, stored_path(path), form)
 
 
-def guest_permit(path: str) -> Permit:
-    """The permit for a request with this path while auth is off. Its client counts as a guest if auth is turned on."""
-    return Permit(path[len(_PREFIX) :])
+def guest_permit(method: str, path: str) -> Permit:
+    """The permit for such a request while auth is off. Its client counts as a guest if auth is turned on."""
+    return Permit(path[len(_PREFIX) :], write=method not in READS)
 
 
 def stored_path(path: str) -> str:
@@ -280,6 +292,11 @@ def value_field(value: bytes) -> bytes:
     return prefixed(_VAL, value)
 
 
+def _without_earlier_value(event: V2Event) -> V2Event:
+    node = event.node._replace(value=None) if event.refresh else event.node  # a refresh keeps the earlier value
+    return replace(event, node=node, previous=None)
+
+
 def _unauthorized() -> V2Error:
     return V2Error(V2Code.UNAUTHORIZED, "Insufficient credentials")
 
@@ -294,11 +311,20 @@ class _Write(NamedTuple):
     keys: KeysEndpoint
     respond: Respond
     no_value: bool
+    permit: Permit
+    checked_index: int  # of the store, when the permit was given
 
     def reply(self, event: V2Event) -> None:
         """See :class:`~twistedkv.server.waiters.Waiter`."""
-        self.keys.written(self.respond, event, self.no_value)
+        is_revoked = self._is_revoked_at(event.index - 1)
+        self.keys.written(self.respond, event, no_value=self.no_value, is_revoked=is_revoked)
 
     def fail(self, error: BaseException) -> None:
         """See :class:`~twistedkv.server.waiters.Waiter`."""
+        if isinstance(error, V2Error) and self._is_revoked_at(self.keys.store.index):
+            error = _unauthorized()  # nothing was changed, and a comparison that fails would show the value
         self.keys.fail(self.respond, error)
+
+    def _is_revoked_at(self, index: int) -> bool:
+        """Whether the client has lost its permission, given the store's index just before the write was applied."""
+        return index != self.checked_index and not self.keys.access.is_still_valid(self.permit)

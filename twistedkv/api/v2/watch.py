@@ -69,7 +69,7 @@ class KeyWatch:
         outlet = self._outlet
         if outlet is None:
             return
-        if not self._access.may_still_read(self._permit):
+        if not self._access.is_still_valid(self._permit):
             self.lost()
             return
         if self._stream and not outlet.writable:

@@ -438,7 +438,7 @@ class WatchTests(KeysCase):
 
 
 class RevocationTests(KeysCase):
-    """Reads that wait while the user ann, who may read everything, loses that right."""
+    """Requests that wait while the user ann, who may use all keys, loses that right."""
 
     members = (started(ME), started(2))
 
@@ -447,7 +447,7 @@ class RevocationTests(KeysCase):
         self.store = self.member.applier.v2
         self.answer("PUT", "/a", "value=old")
         self.put("/2/roles/guest", V2Role("guest", V2Permissions(("/public",), ())).encoded())
-        self.put("/2/roles/reader", V2Role("reader", V2Permissions(("/*",), ())).encoded())
+        self.put("/2/roles/reader", V2Role("reader", V2Permissions(("/*",), ("/*",))).encoded())
         self.put_ann("pw", "reader")
 
     def put(self, path: str, value: str) -> None:
@@ -458,8 +458,11 @@ class RevocationTests(KeysCase):
         self.put("/2/users/ann", V2User("ann", password_hash, roles).encoded())
 
     def get(self, path: str, query: str) -> RecordingOutlet:
+        return self.ask("GET", path, query)
+
+    def ask(self, method: str, path: str, query: str, body: bytes = b"") -> RecordingOutlet:
         outlet, fields = RecordingOutlet(), (("authorization", "Basic " + b64encode(b"ann:pw").decode()),)
-        self.site.find("GET", "/v2/keys" + path, query, fields).serve(b"", PEER, outlet)
+        self.site.find(method, "/v2/keys" + path, query, fields + FORM).serve(body, PEER, outlet)
         self.member.turn()
         return outlet
 
@@ -484,6 +487,36 @@ class RevocationTests(KeysCase):
             self.member.confirm()
             self.assertEqual([(each.pieces, each.ended) for each in (stream, behind, poll)], [([], True)] * 3)
             self.assertEqual((quorum.answers[0].status, self.store.hub.count), (401, 0))
+
+    def test_a_write_that_is_applied_afterwards(self) -> None:
+        """It takes effect, but its response does not show what was written after the revocation."""
+        for method, query, body, status in (
+            ("PUT", "", b"value=mine", 200),
+            ("PUT", "refresh=true&ttl=9", b"", 200),
+            ("PUT", "prevValue=wrong", b"value=mine", 401),
+            ("DELETE", "", b"", 200),
+        ):
+            for was_enabled in (True, False):
+                self.setUp()
+                self.put("/2/enabled", "true" if was_enabled else "false")
+                self.member.peers.silent = True
+                outlet = self.ask(method, "/a", query, body)
+                self.put("/2/enabled", "true")
+                self.store.delete("/2/users/ann")
+                self.put("/1/a", "secret")
+                self.member.confirm()
+                (answer,) = outlet.answers
+                self.assertEqual(answer.status, status)
+                self.assertNotIn(b"secret", answer.body)
+
+    def test_a_write_that_is_still_allowed(self) -> None:
+        """Its response has the previous value, whatever else has changed."""
+        self.put("/2/enabled", "true")
+        self.member.peers.silent = True
+        outlet = self.ask("PUT", "/a", "", b"value=mine")
+        self.put("/1/a", "newer")
+        self.member.confirm()
+        self.assertEqual(json.loads(outlet.answers[0].body)["prevNode"]["value"], "newer")
 
     def test_auth_is_turned_on(self) -> None:
         """Clients that began to wait before count as guests."""
