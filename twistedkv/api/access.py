@@ -100,8 +100,12 @@ class AccessControl:
 
     def admit(self, call: Call) -> None:
         """Set the caller of ``call``. Raises a KVError unless it has the user or the role that the method needs."""
-        access = call.method.access
         call.caller = self._caller(call)
+        self.check_caller(call)
+
+    def check_caller(self, call: Call) -> None:
+        """Like :meth:`admit`, for a call whose caller is set."""
+        access = call.method.access
         if access is Access.ADMIN:
             self._store.check_admin(call.caller)
         elif not call.caller.user and access is not Access.OPTIONAL:

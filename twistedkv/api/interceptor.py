@@ -56,6 +56,7 @@ class Interceptor:
         self.table.set_leader_check(self._with_leader)
         self._stop_observing = self.member.reactions.observe_leader(self.update)
         self.access.changes.append(self._auth_changed)
+        self.access.applier.auth.on_password_changed.append(self._open_calls.end_logins)
         self._set_checks()
         self.update()
 
@@ -65,6 +66,7 @@ class Interceptor:
             self._stop_observing()
             self._stop_observing = None
             self.access.changes.remove(self._auth_changed)
+            self.access.applier.auth.on_password_changed.remove(self._open_calls.end_logins)
         self._wait_for_leader(False)
         self.access.stop()
 

@@ -1,12 +1,16 @@
 """Ends open calls whose user loses the right to make them, before any later entry of the log is applied.
 
 So no call returns what was written after a revocation, however long it waits and whatever it waits for. This applies to
-every stream, and to every method that a client may repeat, unless it is listed in :data:`_CHECK_THEMSELVES`. A new
-service is therefore safe without doing anything. The other methods are changes, or consist of calls to KV. A change is
-checked when its entry is applied, and must not be interrupted: its client would believe that nothing has changed.
+every stream, and to every method that a client may repeat, unless it is listed in :data:`_CHECK_THEMSELVES` or
+:data:`_REPEATABLE_CHANGES`. A new service is therefore safe without doing anything. The other methods are changes, or
+consist of calls to KV. A change of keys or users is checked when its entry is applied. No change may be interrupted:
+its client would believe that nothing has changed.
 
 A method with ``Access.KEYS`` sets :attr:`~twistedkv.protocols.rpc.Call.key_ranges`. A call that has not done so is
 ended by every change of users or roles.
+
+The user of an open call stays logged in until the password is changed or the user is deleted. Otherwise a change of
+any other user would end a long backup whose token has expired, and every stream with a signed token.
 """
 
 from __future__ import annotations
@@ -17,16 +21,25 @@ from weakref import WeakKeyDictionary
 
 from twistedkv.api.access import AccessControl
 from twistedkv.errors import KVError, OldAuthRevisionError
-from twistedkv.pb.methods import LEASE_GRANT, LEASE_KEEP_ALIVE, LEASE_REVOKE, RANGE, WATCH, Access, Kind
+from twistedkv.pb import methods
+from twistedkv.pb.methods import Access, Kind
 from twistedkv.protocols.rpc import Call, Handler, ServerMethod
 from twistedkv.protocols.status import LogFailure
+from twistedkv.state.auth.caller import NOBODY, Caller
 
 _CHECK_THEMSELVES: Final = (
-    RANGE.path,  # when it reads, which costs the most frequent request nothing
-    WATCH.path,  # for each watch, so that the others of the stream go on
-    LEASE_KEEP_ALIVE.path,  # for each request
-    LEASE_GRANT.path,  # these two are changes, although they may be repeated
-    LEASE_REVOKE.path,
+    methods.RANGE.path,  # when it reads, which costs the most frequent request nothing
+    methods.WATCH.path,  # for each watch, so that the others of the stream go on
+    methods.LEASE_KEEP_ALIVE.path,  # for each request
+)
+_REPEATABLE_CHANGES: Final = (
+    methods.LEASE_GRANT.path,
+    methods.LEASE_REVOKE.path,
+    methods.ALARM.path,
+    methods.DEFRAGMENT.path,
+    methods.MOVE_LEADER.path,
+    methods.DOWNGRADE.path,
+    methods.ADOPT.path,
 )
 
 
@@ -39,11 +52,14 @@ class OpenCalls:
 
     def __post_init__(self) -> None:
         self._calls = WeakKeyDictionary[Call, None]()  # in order; may include finished ones
+        self._auth = self.access.applier.auth
+        self._checked_revision = self._auth.revision  # of users and roles, at the last check
 
     def track(self, method: ServerMethod, handler: Handler) -> Handler:
         """Return a handler that notes the calls of ``method`` if they need it, and runs ``handler``."""
         may_be_ended = method.repeatable or method.kind is not Kind.UNARY
-        if not may_be_ended or method.access is Access.OPEN or method.path in _CHECK_THEMSELVES:
+        is_change = not may_be_ended or method.path in _REPEATABLE_CHANGES
+        if is_change or method.access is Access.OPEN or method.path in _CHECK_THEMSELVES:
             return handler
 
         def tracked(call: Call) -> None:
@@ -52,21 +68,33 @@ class OpenCalls:
 
         return tracked
 
+    def end_logins(self, user: str) -> None:
+        """Let the next check identify the calls of this user again, which fails if they have a token."""
+        for call in self._calls:
+            if call.caller.user == user:
+                call.caller = NOBODY
+
     def check_all(self) -> None:
         """End the calls that are no longer permitted. Must be called while the change of users or roles is applied."""
+        previous_revision, self._checked_revision = self._checked_revision, self._auth.revision
         if not self.access.enabled:
             return
         for call in list(self._calls):
-            refusal = None if call.done else self._refusal(call)
+            refusal = None if call.done else self._refusal(call, previous_revision)
             if refusal is not None:
                 try:
                     call.interrupt(refusal)
                 except Exception as error:  # it would stop the member
                     self.log_failure(error, call.method.path)
 
-    def _refusal(self, call: Call) -> KVError | None:
+    def _refusal(self, call: Call, previous_revision: int) -> KVError | None:
         try:
-            self.access.admit(call)
+            # A signed token that was out of date before this change must not become valid by it.
+            if call.caller.user and call.caller.revision == previous_revision:
+                call.caller = Caller(call.caller.user, self._auth.revision)
+                self.access.check_caller(call)
+            else:
+                self.access.admit(call)
             if call.method.access is Access.KEYS and call.key_ranges is None:
                 return OldAuthRevisionError()
             for each in call.key_ranges or ():

@@ -15,6 +15,7 @@ from twistedkv.pb import v3election_pb2 as election
 from twistedkv.pb.auth_pb2 import Permission
 from twistedkv.pb.methods import Access, Kind, Method
 from twistedkv.protocols.rpc import ServerMethod
+from twistedkv.server.auth.tokens import SignedTokens
 from twistedkv.server.snapshot.load import load_state
 
 PREFIX = {"key": b"e/", "range_end": b"e0"}
@@ -93,6 +94,42 @@ class OpenCallsTests(SynchronousTestCase):
         self.member.add_user("bob")
         self.put(b"new")
         self.assertIn(b"new", call.sent[-1])
+
+    def test_a_change_of_another_user_after_the_token_has_expired(self) -> None:
+        """A backup may take longer than its token lives. It still ends when its own password is changed."""
+        self.start()
+        self.member.answer("UserGrantRole", pb.AuthUserGrantRoleRequest(user="ann", role="root"), "root")
+        worker = self.member.station.slow_database()
+        self.addCleanup(worker.release)
+        call = self.call("Snapshot")
+        self.member.tokens.clear()
+        self.member.add_user("bob")
+        self.assertFalse(call.done)
+        self.member.answer("UserChangePassword", NEW_PASSWORD, "root")
+        self.assertIsInstance(call.error, InvalidAuthTokenError)
+
+    def test_a_signed_token(self) -> None:
+        """A change of another user ends only the streams whose tokens were out of date before."""
+        self.start()
+        self.patch(self.member.access, "tokens", SignedTokens(lambda: 1e10, "HS256", bytes(32), bytes(32), 60))
+        self.member.follow(2)  # so that the streams wait before they read
+        auth, calls = self.member.applier.auth, []
+        for revision in (auth.revision - 1, auth.revision):
+            self.token = self.member.access.tokens.issue("ann", "", revision)
+            calls.append(self.call("RangeStream", pb.RangeRequest(**PREFIX)))
+        auth.apply(pb.AuthRoleAddRequest(name="other"))
+        self.assertEqual([type(call.error) for call in calls], [OldAuthRevisionError, type(None)])
+
+    def test_a_change_that_may_be_repeated(self) -> None:
+        """It takes effect in any case, so its client must not be told that it was refused."""
+        self.start()
+        self.member.answer("UserGrantRole", pb.AuthUserGrantRoleRequest(user="ann", role="root"), "root")
+        worker = self.member.station.slow_database()
+        call = self.call("Defragment")
+        self.member.answer("UserDelete", pb.AuthUserDeleteRequest(name="ann"), "root")
+        worker.release()
+        self.member.clock.pump([0.1] * 3)
+        self.assertEqual((call.done, call.error), (True, None))
 
     def test_an_old_token_while_a_watch_is_open(self) -> None:
         """Checking the watch must not put the token back into the cache of callers."""
