@@ -32,8 +32,11 @@ SMALL_READ_BYTES = 1 << 20  # a read that needs more is large
 SMALL_READS_BYTES = 128 << 20  # for the small reads of a member that are running or unread
 LARGE_READS_BYTES = 256 << 20  # likewise
 
+# For the reads of one connection, half for the small and half for the large ones. It must not exceed
+# ``Limits.unsent_bytes`` of HTTP/2, or a connection would be closed while its further reads only have to wait.
+CONNECTION_BYTES = 64 << 20
+
 # These apply to the small reads and to the large reads separately.
-CONNECTION_BYTES = 64 << 20  # no read begins that would take its connection above this
 CONNECTION_READS = 8  # that run at a time; more would only delay those of other connections
 WAITING_BYTES = 128 << 20  # for the requests that wait for their turn
 
@@ -134,7 +137,7 @@ class _Connection:
     def has_room(self, reservation: Reservation) -> bool:
         if self.running >= CONNECTION_READS:
             return False
-        return self.held.has_room(reservation, reservation.running_bytes, CONNECTION_BYTES)
+        return self.held.has_room(reservation, reservation.running_bytes, CONNECTION_BYTES // 2)
 
 
 class ReadPool:

@@ -14,6 +14,7 @@ from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.auth_pb2 import Permission
 from twistedkv.pb.methods import RANGE
 from twistedkv.protocols.http2.frames import ErrorCode
+from twistedkv.protocols.http2.limits import Limits
 from twistedkv.protocols.rpc import MethodTable, Peer
 from twistedkv.server.core import readmemory
 from twistedkv.slices import SliceSize
@@ -286,6 +287,22 @@ class TransportTests(ReaderCase):
             client.pump()
         self.assertEqual({each.reset for each in responses}, {None, ErrorCode.REFUSED_STREAM})
         self.assertEqual(min(client.server.flow.unsent_bytes for client in clients), 0)
+
+    def test_many_reads_of_both_sizes(self) -> None:
+        """They wait for their client, before its connection would be closed for too many unread responses."""
+        self.patch(readmemory, "SMALL_READ_BYTES", 30_000)
+        self.patch(readmemory, "CONNECTION_BYTES", 1_000_000)
+        self.put(b"small", bytes(10_000))
+        self.put(b"large", bytes(20_000))
+        client = H2Client(Limits(unsent_bytes=1_000_000))
+        client.auto_ack = False
+        client.server._methods = self.table
+        for key in 80 * [b"small", b"large"]:
+            client.send(RANGE.path, pb.RangeRequest(key=key, range_end=key + b"0").SerializeToString())
+            client.pump()
+            self.member.turn()
+        self.assertIsNone(client.goaway)
+        self.assertTrue(self.memory.small.waiting_bytes and self.memory.large.waiting_bytes)
 
     def test_json(self) -> None:
         gateway = Gateway(self.table, self.member.clock, 1 << 20, self.fail, Counts(), self.member.member.host.slicer)

@@ -28,7 +28,7 @@ def runs(reservation: Reservation) -> bool:
 
 
 class ReadMemoryTests(SynchronousTestCase):
-    """With the real limits: 256 MiB for large reads, and 64 MiB for those of a connection."""
+    """With the real limits: 256 MiB for large reads, and 32 MiB for those of a connection."""
 
     def setUp(self) -> None:
         self.clock = Clock()
@@ -73,8 +73,8 @@ class ReadMemoryTests(SynchronousTestCase):
     def test_a_stalled_client_delays_only_itself(self) -> None:
         """It keeps its responses for as long as nobody needs their memory, and goes on when it reads them."""
         peer = connection()
-        unread = [self.respond(self.reserve(30 * MIB, peer)) for _ in range(3)]
-        waiting = self.reserve(30 * MIB, peer)
+        unread = [self.respond(self.reserve(15 * MIB, peer)) for _ in range(3)]
+        waiting = self.reserve(15 * MIB, peer)
         self.poll(3 * PACE_POLLS)
         self.assertEqual(
             [runs(waiting), runs(self.reserve(150 * MIB)), runs(self.reserve(1, peer))], [False, True, True]
