@@ -21,8 +21,8 @@ from twistedkv.pb.rpc_pb2 import RangeRequest
 from twistedkv.protocols.rpc import Call, ServerMethod
 from twistedkv.server.persistence.database import MemberDatabase
 from twistedkv.slices import Steps
-from twistedkv.storage.backend import Backend, TimedBackend
-from twistedkv.storage.mvcc.fetching import RevisionGoneError
+from twistedkv.storage.backend import MAX_MAIN, Backend, TimedBackend
+from twistedkv.storage.mvcc.fetching import Query, RevisionGoneError
 from twistedkv.storage.mvcc.store import Store
 
 MAX_NUMBERS: Final = 5_000  # revisions and seconds in one request
@@ -60,8 +60,7 @@ class HistoryService:
         for first in range(0, max(len(request.revisions), len(request.seconds), 1), _PER_CALL):
             some = slice(first, first + _PER_CALL)
             part = TimesRequest(revisions=request.revisions[some], seconds=request.seconds[some])
-            run = self.database.run if first else self.database.run_after_flush
-            response.MergeFrom(await with_database(self.database, partial(run, find_times, part, oldest, newest)))
+            response.MergeFrom(await _ask_times(self.database, part, oldest, newest, after_write=not first))
         return header + response.SerializeToString()
 
 
@@ -95,8 +94,7 @@ class AuthorsService:
         database, oldest, newest = self.database, max(self.store.compacted, 1), self.store.revision
         for first in range(0, len(request.revisions), _AUTHORS_PER_CALL):
             some = TimesRequest(revisions=request.revisions[first : first + _AUTHORS_PER_CALL])
-            run = database.run if first else database.run_after_flush
-            times = await with_database(database, partial(run, find_times, some, oldest, newest))
+            times = await _ask_times(database, some, oldest, newest, after_write=not first)
             seconds = {each: second for each, second in zip(some.revisions, times.seconds, strict=True) if second}
             for revision, author in (await self.find(seconds)).items():
                 # Otherwise the permission for one key would disclose the authors of all others.
@@ -114,6 +112,19 @@ class AuthorsService:
         except (CompactedError, RevisionGoneError):
             return False
         return before.total > 0
+
+
+def _ask_times(
+    database: MemberDatabase, request: TimesRequest, oldest: int, newest: int, *, after_write: bool
+) -> Deferred[TimesResponse]:
+    """Run :func:`find_times`; fails with NoDatabaseError if the database fails or hangs.
+
+    Args:
+        after_write: first write the changes that are applied, with their times.
+    """
+    needed_revision = MAX_MAIN if after_write else 0
+    query = Query(partial(find_times, request=request, oldest=oldest, newest=newest), needed_revision)
+    return with_database(database, partial(database.ask_for_client, query))
 
 
 def find_times(backend: Backend, request: TimesRequest, oldest: int, newest: int) -> TimesResponse:

@@ -94,7 +94,8 @@ class Reader:
     def _check_replaced(self, applied_index: int) -> Steps[None]:
         """Raise unless a snapshot has replaced the state since ``applied_index``, so that the read can begin again."""
         database = self.database
-        installed = yield with_database(database, partial(database.run, _snapshot_after, applied_index))
+        query = Query(partial(_snapshot_after, applied_index=applied_index), revision=0)
+        installed = yield with_database(database, partial(database.ask_for_client, query))
         if installed > self.applier.applied_index:  # the database has the snapshot, but loading it has failed so far
             raise NoDatabaseError
 

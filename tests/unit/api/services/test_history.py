@@ -18,6 +18,7 @@ from twistedkv.pb.history_pb2 import TimesRequest, TimesResponse
 from twistedkv.storage.backend import Batch, RevisionTime
 from twistedkv.storage.contract import put
 from twistedkv.storage.memory import MemoryBackend
+from twistedkv.storage.mvcc.fetching import Query
 from twistedkv.storage.mvcc.index import KeyIndex
 from twistedkv.storage.mvcc.store import Store
 
@@ -30,10 +31,8 @@ class InlineDatabase:
     def __init__(self, backend: Any) -> None:
         self.backend = backend
 
-    def run(self, function: Any, *arguments: Any) -> Deferred[Any]:
-        return maybeDeferred(function, self.backend, *arguments)
-
-    run_after_flush = run
+    def ask_for_client(self, query: Query) -> Deferred[Any]:
+        return maybeDeferred(query.run, self.backend)
 
 
 class HistoryTests(SynchronousTestCase):

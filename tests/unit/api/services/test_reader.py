@@ -12,11 +12,13 @@ from twistedkv.api.http.gateway import Gateway
 from twistedkv.errors import CompactedError, NoDatabaseError, PermissionDeniedError, UserEmptyError
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.auth_pb2 import Permission
+from twistedkv.pb.history_pb2 import TimesRequest
 from twistedkv.pb.methods import RANGE
 from twistedkv.protocols.http2.frames import ErrorCode
 from twistedkv.protocols.http2.limits import Limits
 from twistedkv.protocols.rpc import MethodTable, Peer
 from twistedkv.server.core import readmemory
+from twistedkv.server.persistence.database import SILENT_S
 from twistedkv.slices import SliceSize
 from twistedkv.state.apply import META_INSTALLED
 from twistedkv.storage.backend import Batch, Bucket, DamagedError
@@ -256,6 +258,17 @@ class MissingRowTests(ReaderCase):
         """The client is told to try again."""
         self.install_snapshot()
         self.assertIsInstance(self.member.call("Range", ALL).error, NoDatabaseError)
+
+
+class HungDatabaseTests(ReaderCase):
+    def test_the_times_of_revisions(self) -> None:
+        """Like a range, the call fails after a while, so that its client can ask another member."""
+        self.start()
+        self.addCleanup(self.member.station.slow_database().release)
+        call = self.member.call("Times", TimesRequest(revisions=[2]))
+        self.member.member.state.database.measure()
+        self.member.clock.pump([SILENT_S / 2] * 3)
+        self.assertIsInstance(call.error, NoDatabaseError)
 
 
 class TransportTests(ReaderCase):
