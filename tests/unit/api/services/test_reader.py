@@ -12,10 +12,13 @@ from twistedkv.api.http.gateway import Gateway
 from twistedkv.errors import CompactedError, NoDatabaseError, PermissionDeniedError, UserEmptyError
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.auth_pb2 import Permission
+from twistedkv.pb.history_pb2 import TimesRequest
 from twistedkv.pb.methods import RANGE
 from twistedkv.protocols.http2.frames import ErrorCode
+from twistedkv.protocols.http2.limits import Limits
 from twistedkv.protocols.rpc import MethodTable, Peer
 from twistedkv.server.core import readmemory
+from twistedkv.server.persistence.database import SILENT_S
 from twistedkv.slices import SliceSize
 from twistedkv.state.apply import META_INSTALLED
 from twistedkv.storage.backend import Batch, Bucket, DamagedError
@@ -257,6 +260,17 @@ class MissingRowTests(ReaderCase):
         self.assertIsInstance(self.member.call("Range", ALL).error, NoDatabaseError)
 
 
+class HungDatabaseTests(ReaderCase):
+    def test_the_times_of_revisions(self) -> None:
+        """Like a range, the call fails after a while, so that its client can ask another member."""
+        self.start()
+        self.addCleanup(self.member.station.slow_database().release)
+        call = self.member.call("Times", TimesRequest(revisions=[2]))
+        self.member.member.state.database.measure()
+        self.member.clock.pump([SILENT_S / 2] * 3)
+        self.assertIsInstance(call.error, NoDatabaseError)
+
+
 class TransportTests(ReaderCase):
     """Two real connections do not read a response of 1 MB, and there is no room for a third one."""
 
@@ -286,6 +300,22 @@ class TransportTests(ReaderCase):
             client.pump()
         self.assertEqual({each.reset for each in responses}, {None, ErrorCode.REFUSED_STREAM})
         self.assertEqual(min(client.server.flow.unsent_bytes for client in clients), 0)
+
+    def test_many_reads_of_both_sizes(self) -> None:
+        """They wait for their client, before its connection would be closed for too many unread responses."""
+        self.patch(readmemory, "SMALL_READ_BYTES", 30_000)
+        self.patch(readmemory, "CONNECTION_BYTES", 1_000_000)
+        self.put(b"small", bytes(10_000))
+        self.put(b"large", bytes(20_000))
+        client = H2Client(Limits(unsent_bytes=1_000_000))
+        client.auto_ack = False
+        client.server._methods = self.table
+        for key in 80 * [b"small", b"large"]:
+            client.send(RANGE.path, pb.RangeRequest(key=key, range_end=key + b"0").SerializeToString())
+            client.pump()
+            self.member.turn()
+        self.assertIsNone(client.goaway)
+        self.assertTrue(self.memory.small.waiting_bytes and self.memory.large.waiting_bytes)
 
     def test_json(self) -> None:
         gateway = Gateway(self.table, self.member.clock, 1 << 20, self.fail, Counts(), self.member.member.host.slicer)
