@@ -31,7 +31,7 @@ def lowered_limits() -> MonkeyPatcher:
         (readmemory, "SMALL_READ_BYTES", 5_000),
         (readmemory, "SMALL_READS_BYTES", 25_000),
         (readmemory, "LARGE_READS_BYTES", 30_000),
-        (readmemory, "CONNECTION_BYTES", 12_000),
+        (readmemory, "CONNECTION_BYTES", 24_000),
         (watch_backlog, "BACKLOG_BYTES", 4_000),
         # Changes on their way.
         (proposals, "MAX_BATCH_BYTES", 4_000),

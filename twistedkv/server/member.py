@@ -113,13 +113,10 @@ class Member:
 
         def check() -> None:
             if not found.called and condition(self.leader):
-                forget()
+                stop_observing()
                 found.callback(self.leader)
 
-        def forget(_: object = None) -> None:
-            self.leader_changes.remove(check)
-
-        found: Deferred[int] = Deferred(forget)
-        self.leader_changes.append(check)
+        stop_observing = self.reactions.observe_leader(check)
+        found: Deferred[int] = Deferred(lambda _: stop_observing())
         check()
         return found
