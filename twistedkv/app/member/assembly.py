@@ -9,12 +9,14 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import replace
 from functools import partial
+from typing import TYPE_CHECKING
 
 from prometheus_client.registry import Collector
 from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 
 from twistedkv.api.audit import Audit
+from twistedkv.api.services.history import FindAuthors
 from twistedkv.api.v2.stats import V2Stats
 from twistedkv.app.data.lastindex import LastIndex
 from twistedkv.app.data.opening import StorageService
@@ -25,7 +27,7 @@ from twistedkv.app.member.auditfile import AuditLogService
 from twistedkv.app.member.certificates import CertificatesService
 from twistedkv.app.member.ports import ClientPorts
 from twistedkv.app.member.raft import LeadershipService, PeerPortService, RaftService
-from twistedkv.app.pki.cluster.builder import build_certificates
+from twistedkv.app.pki.cluster.builder import ManagedCertificates, build_certificates
 from twistedkv.app.pki.cluster.clients import SeenClients
 from twistedkv.app.pki.files.expiry import CertificateDates
 from twistedkv.app.pki.files.options import tls_for_clients, tls_for_peers, why_not_managed
@@ -36,7 +38,10 @@ from twistedkv.protocols.peer.peers import Peers
 from twistedkv.protocols.peer.receiver import Receiver
 from twistedkv.protocols.sockets.writebatch import WriteBatch
 from twistedkv.protocols.tls.layer import ClientContext, ServerContext
-from twistedkv.server.auth.tokens import open_tokens
+from twistedkv.server.auth.tokens import Tokens, open_tokens
+from twistedkv.server.backup.automatic import AutoBackup
+from twistedkv.server.backup.shipping import Shipper
+from twistedkv.server.member import Member
 from twistedkv.server.membership.reconfiguration import Reconfiguration
 from twistedkv.server.metrics.metrics import Metrics
 from twistedkv.server.metrics.peers import PeerMetrics
@@ -44,6 +49,10 @@ from twistedkv.server.metrics.v2 import V2Metrics
 from twistedkv.server.parts import Host
 from twistedkv.server.tasks.background import BackgroundTasks, data_tasks, peer_site
 from twistedkv.server.tasks.collector import MemberMetrics
+from twistedkv.server.tasks.encryption import KeyChanger
+
+if TYPE_CHECKING:
+    from twistedkv.app.data.preloader import KeyPreloader
 
 _log = Logger()
 
@@ -69,139 +78,220 @@ async def start_member(
         while_loading: returns a context manager that is active while all keys are loaded.
         process_metrics: served with the member's metrics.
     """
-    reactor, monotonic, wall_time = platform.reactor, platform.monotonic_s, platform.wall_s
-    write_batch, metrics = WriteBatch(reactor, platform.new_slicer()), Metrics(extensive=config.metrics == EXTENSIVE)
-    if process_metrics is not None:
-        metrics.include(process_metrics)
-    client_tls = ServerContext(tls_for_clients(config), reactor)
-    certificates: CertificatesService = tree.getServiceNamed("certificates")
-    seen = SeenClients(is_enabled=not why_not_managed(config))
-    ports = ClientPorts(config, reactor, write_batch, client_tls, wall_time, on_client=seen.saw)
+    assembly = _Assembly(tree, config, platform, healing, process_metrics)
+    preloader = await assembly.wait_as_standby(on_waiting) if config.standby else None
+    assembly.load_key_files()
+    await assembly.open_storage(preloader, while_loading)
+    assembly.build_member(on_failure)
+    assembly.add_certificates()
+    await assembly.catch_up()
+    await assembly.register_certificates()
+    assembly.include_metrics()
+    await assembly.serve_clients()
+    _log.info("ready to serve client requests")
 
-    # Wait until no other process serves this member.
-    preloader = None
-    if config.standby:
+
+class _Assembly:
+    """The steps of :func:`start_member` in their order, and the parts that each step leaves for the later ones."""
+
+    # Set by load_key_files():
+    _tokens: Tokens
+    _peer_server_tls: ServerContext | None
+    _peer_client_tls: ClientContext | None
+    # Set by open_storage():
+    _storage: StorageService
+    # Set by build_member():
+    _peer_metrics: PeerMetrics
+    _peers: Peers
+    _member: Member
+    _reconfiguration: Reconfiguration
+    _statistics: V2Stats
+    # Set by add_certificates():
+    _dates: CertificateDates
+    _managed: ManagedCertificates
+
+    def __init__(
+        self,
+        tree: OrderedMultiService,
+        config: Config,
+        platform: Platform,
+        healing: Healing,
+        process_metrics: Collector | None,
+    ) -> None:
+        self._tree = tree
+        self._config = config
+        self._platform = platform
+        self._healing = healing
+        self._reactor = platform.reactor
+        self._write_batch = WriteBatch(self._reactor, platform.new_slicer())
+        self._metrics = Metrics(extensive=config.metrics == EXTENSIVE)
+        if process_metrics is not None:
+            self._metrics.include(process_metrics)
+        self._client_tls = ServerContext(tls_for_clients(config), self._reactor)
+        self._certificates: CertificatesService = tree.getServiceNamed("certificates")
+        self._seen = SeenClients(is_enabled=not why_not_managed(config))
+        self._ports = ClientPorts(
+            config, self._reactor, self._write_batch, self._client_tls, platform.wall_s, on_client=self._seen.saw
+        )
+
+    async def wait_as_standby(self, on_waiting: Callable[[], None]) -> KeyPreloader | None:
+        """Wait until no other process serves this member. Returns the keys that were loaded meanwhile, if any."""
         from twistedkv.app.member.standby import StandbyService  # imports SQLAlchemy
 
-        standby = StandbyService(config, reactor, ports, metrics, on_waiting, certificates.share_authority)
-        tree.add("standby", standby)
-        await tree.start_children()
-        preloader = standby.preloader
-        await certificates.share_authority()  # the other process may have replaced the CA
+        share_authority = self._certificates.share_authority
+        standby = StandbyService(self._config, self._reactor, self._ports, self._metrics, on_waiting, share_authority)
+        self._tree.add("standby", standby)
+        await self._tree.start_children()
+        await share_authority()  # the other process may have replaced the CA
+        return standby.preloader
 
-    # Check the key files before a cluster is founded, because the next start would ignore the options for the cluster.
-    tokens = open_tokens(config.auth_token, config.auth_token_ttl_s, monotonic, wall_time)
-    peer_server_tls, peer_client_tls = _peer_contexts(config, reactor)
-    contexts = [context for context in (client_tls, peer_server_tls, peer_client_tls) if context is not None]
-    for context in contexts:
-        if context is not client_tls or any(url.secure for url in config.all_client_urls):
-            context.current()
+    def load_key_files(self) -> None:
+        """Check the key files before a cluster is founded, because the next start would ignore the cluster options."""
+        config, platform = self._config, self._platform
+        self._tokens = open_tokens(config.auth_token, config.auth_token_ttl_s, platform.monotonic_s, platform.wall_s)
+        self._peer_server_tls, self._peer_client_tls = _peer_contexts(config, self._reactor)
+        for context in self._tls_contexts():
+            if context is not self._client_tls or any(url.secure for url in config.all_client_urls):
+                context.current()
 
-    # Open the database and the WAL, and build the member from their contents.
-    storage = StorageService(config, platform, healing, peer_server_tls, peer_client_tls, preloader, while_loading)
-    tree.add("storage", storage)
-    await tree.start_children()
-    contents = storage.contents
-    peer_metrics = PeerMetrics(contents.member_id, monotonic)
-    peers: Peers  # created by connect(), which build_member() calls
-
-    def connect(receiver: Receiver) -> Peers:
-        nonlocal peers
-        peers = platform.peers(
-            config,
-            member_id=contents.member_id,
-            cluster_id=contents.cluster_id,
-            server_tls=peer_server_tls,
-            client_tls=peer_client_tls,
-            receiver=receiver,
-            observer=peer_metrics,
+    async def open_storage(
+        self, preloader: KeyPreloader | None, while_loading: Callable[[], AbstractContextManager[None]]
+    ) -> None:
+        """Open the database and the WAL."""
+        server_tls, client_tls = self._peer_server_tls, self._peer_client_tls
+        self._storage = StorageService(
+            self._config, self._platform, self._healing, server_tls, client_tls, preloader, while_loading
         )
-        return peers
+        self._tree.add("storage", self._storage)
+        await self._tree.start_children()
 
-    host = Host(
-        config=config,
-        reactor=reactor,
-        write_batch=write_batch,
-        metrics=metrics,
-        worker=storage.worker,
-        wal_worker=storage.wal_worker,
-        connect=connect,
-        on_failure=on_failure,
-        monotonic_s=monotonic,
-        wall_s=wall_time,
-        slicer=platform.new_slicer(),
-        random=platform.random,
-    )
-    member = platform.build_member(host, contents, tokens)
-    applier, reconfiguration = member.state.applier, Reconfiguration(member, wall_time)
-    statistics = V2Stats(member, config.name, peer_metrics.stats)
-    statistics.start()  # only adds a listener to the member, so there is nothing to stop
+    def build_member(self, on_failure: Callable[[BaseException], None]) -> None:
+        """Build the member from the contents of its storage."""
+        platform, contents = self._platform, self._storage.contents
+        self._peer_metrics = PeerMetrics(contents.member_id, platform.monotonic_s)
+        host = Host(
+            config=self._config,
+            reactor=self._reactor,
+            write_batch=self._write_batch,
+            metrics=self._metrics,
+            worker=self._storage.worker,
+            wal_worker=self._storage.wal_worker,
+            connect=self._create_peers,
+            on_failure=on_failure,
+            monotonic_s=platform.monotonic_s,
+            wall_s=platform.wall_s,
+            slicer=platform.new_slicer(),
+            random=platform.random,
+        )
+        self._member = platform.build_member(host, contents, self._tokens)
+        self._reconfiguration = Reconfiguration(self._member, platform.wall_s)
+        self._statistics = V2Stats(self._member, self._config.name, self._peer_metrics.stats)
+        self._statistics.start()  # only adds a listener to the member, so there is nothing to stop
 
-    # Join the cluster, and catch up with its log.
-    tree.add("certificate-expiry", dates := CertificateDates(_certificate_files(config), reactor, wall_time, contexts))
-    managed = build_certificates(
-        member,
-        reconfiguration=reconfiguration,
-        random=platform.random,
-        contexts=contexts,
-        seen=seen,
-        connected_clients=ports.certificates,
-        renew=certificates.renew,
-        share=certificates.share_authority,
-    )
-    site = peer_site(member, reconfiguration)
-    managed.others.serve(site)
-    tree.add("peer-port", PeerPortService(config, peers, site.answer, storage.remotes))
-    if config.log_in_storage:
-        last_index = LastIndex(config.data_dir, lambda: applier.applied_index, storage.worker, reactor)
-        last_index.warn_if_older(contents.recovered.last_index)
-        tree.add("last-index", last_index)
-    tree.add("raft", RaftService(member, on_stopping=storage.limit_waiting))
-    tree.add("tasks", tasks := BackgroundTasks(member))
-    await tree.start_children()
-    await tasks.become_ready()
-    healing.caught_up(applier.store.revision)
-    tree.add("certificate-register", managed.keeper)
-    await tree.start_children()
-    if config.join and not config.replica:
-        await managed.become_voter()
+    def add_certificates(self) -> None:
+        """Watch the expiry of the certificates, and build the parts that manage them."""
+        contexts = self._tls_contexts()
+        self._dates = CertificateDates(_certificate_files(self._config), self._reactor, self._platform.wall_s, contexts)
+        self._tree.add("certificate-expiry", self._dates)
+        self._managed = build_certificates(
+            self._member,
+            reconfiguration=self._reconfiguration,
+            random=self._platform.random,
+            contexts=contexts,
+            seen=self._seen,
+            connected_clients=self._ports.certificates,
+            renew=self._certificates.renew,
+            share=self._certificates.share_authority,
+        )
 
-    # Serve clients.
-    v2_metrics = V2Metrics(applier.v2.counters, applier.v2.hub)
-    for collector in (dates, managed.keeper, peer_metrics, MemberMetrics(member, reconfiguration), v2_metrics):
-        metrics.include(collector)
-    audit = find_authors = None
-    if config.audit_log:
-        audit_log = AuditLogService(config.audit_log, platform.new_worker("audit"), reactor)
-        tree.add("audit-log", audit_log)
-        audit = Audit(metrics, applier, audit_log.write, wall_time)
-        find_authors = partial(audit_log.find_authors, created_s=recorded_since_s(config.data_dir) or wall_time())
-    encryption, shipping, backup = data_tasks(member, new_worker=platform.new_worker, new_place=platform.backup_place)
-    if encryption is not None:
-        tree.add("encryption", encryption)
-        metrics.include(encryption)
-    if shipping is not None:  # before the ports, so that it stops after the last write
-        tree.add("shipping", shipping)
-        metrics.include(shipping)
-    clients = ClientPortsService(
-        member,
-        platform,
-        ports,
-        reconfiguration=reconfiguration,
-        statistics=statistics,
-        tokens=tokens,
-        audit=audit,
-        find_authors=find_authors,
-        certificates=managed.methods,
-    )
-    tree.add("client-ports", clients)
-    tree.add("leadership", LeadershipService(member))  # after the ports, so that clients are served during a transfer
-    if backup is not None:
-        tree.add("backup", backup)
-        metrics.include(backup)
-    await tree.start_children()
-    await storage.worker.run(record_storage, config.data_dir, config.storage)  # not if the first start fails
-    _log.info("ready to serve client requests")
+    async def catch_up(self) -> None:
+        """Join the cluster, and catch up with its log."""
+        tree, config, member, storage = self._tree, self._config, self._member, self._storage
+        applier = member.state.applier
+        site = peer_site(member, self._reconfiguration)
+        self._managed.others.serve(site)
+        tree.add("peer-port", PeerPortService(config, self._peers, site.answer, storage.remotes))
+        if config.log_in_storage:
+            last_index = LastIndex(config.data_dir, lambda: applier.applied_index, storage.worker, self._reactor)
+            last_index.warn_if_older(storage.contents.recovered.last_index)
+            tree.add("last-index", last_index)
+        tree.add("raft", RaftService(member, on_stopping=storage.limit_waiting))
+        tasks = BackgroundTasks(member)
+        tree.add("tasks", tasks)
+        await tree.start_children()
+        await tasks.become_ready()
+        self._healing.caught_up(applier.store.revision)
+
+    async def register_certificates(self) -> None:
+        """Start the register of certificates. A member that has joined by invitation then becomes a voter."""
+        self._tree.add("certificate-register", self._managed.keeper)
+        await self._tree.start_children()
+        if self._config.join and not self._config.replica:
+            await self._managed.become_voter()
+
+    def include_metrics(self) -> None:
+        """Serve the metrics of the parts that exist so far."""
+        v2 = self._member.state.applier.v2
+        v2_metrics = V2Metrics(v2.counters, v2.hub)
+        member_metrics = MemberMetrics(self._member, self._reconfiguration)
+        for collector in (self._dates, self._managed.keeper, self._peer_metrics, member_metrics, v2_metrics):
+            self._metrics.include(collector)
+
+    async def serve_clients(self) -> None:
+        """Open the client ports, and start the services that accompany the clients' requests."""
+        tree, config, member, platform = self._tree, self._config, self._member, self._platform
+        audit, find_authors = self._add_audit_log() if config.audit_log else (None, None)
+        encryption, shipping, backup = data_tasks(
+            member, new_worker=platform.new_worker, new_place=platform.backup_place
+        )
+        self._add_data_task("encryption", encryption)
+        self._add_data_task("shipping", shipping)  # before the ports, so that it stops after the last write
+        clients = ClientPortsService(
+            member,
+            platform,
+            self._ports,
+            reconfiguration=self._reconfiguration,
+            statistics=self._statistics,
+            tokens=self._tokens,
+            audit=audit,
+            find_authors=find_authors,
+            certificates=self._managed.methods,
+        )
+        tree.add("client-ports", clients)
+        tree.add("leadership", LeadershipService(member))  # after the ports, which serve clients during a transfer
+        self._add_data_task("backup", backup)
+        await tree.start_children()
+        await self._storage.worker.run(record_storage, config.data_dir, config.storage)  # not if the first start fails
+
+    def _tls_contexts(self) -> list[ServerContext | ClientContext]:
+        contexts = (self._client_tls, self._peer_server_tls, self._peer_client_tls)
+        return [context for context in contexts if context is not None]
+
+    def _create_peers(self, receiver: Receiver) -> Peers:
+        """Called while the member is built, because the member and its peers need each other."""
+        self._peers = self._platform.peers(
+            self._config,
+            member_id=self._storage.contents.member_id,
+            cluster_id=self._storage.contents.cluster_id,
+            server_tls=self._peer_server_tls,
+            client_tls=self._peer_client_tls,
+            receiver=receiver,
+            observer=self._peer_metrics,
+        )
+        return self._peers
+
+    def _add_audit_log(self) -> tuple[Audit, FindAuthors]:
+        config, wall_s = self._config, self._platform.wall_s
+        audit_log = AuditLogService(config.audit_log, self._platform.new_worker("audit"), self._reactor)
+        self._tree.add("audit-log", audit_log)
+        audit = Audit(self._metrics, self._member.state.applier, audit_log.write, wall_s)
+        return audit, partial(audit_log.find_authors, created_s=recorded_since_s(config.data_dir) or wall_s())
+
+    def _add_data_task(self, name: str, task: KeyChanger | Shipper | AutoBackup | None) -> None:
+        """Add a task and its metrics, unless the options have turned it off."""
+        if task is not None:
+            self._tree.add(name, task)
+            self._metrics.include(task)
 
 
 def _certificate_files(config: Config) -> tuple[str, ...]:
