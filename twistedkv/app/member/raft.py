@@ -7,7 +7,6 @@ from typing import Final
 
 from twisted.application.service import Service
 from twisted.internet.defer import Deferred
-from twisted.internet.task import LoopingCall
 from twisted.logger import Logger
 
 from twistedkv.config.options import Config
@@ -15,6 +14,7 @@ from twistedkv.protocols.peer.peers import Peers
 from twistedkv.protocols.peer.site import MemberAPI
 from twistedkv.server.member import Member
 from twistedkv.server.membership.transfer import hand_over
+from twistedkv.waiting.periodic import PeriodicCall
 
 _LINGER_HEARTBEATS: Final = 2  # after a leadership transfer, until the other members have heard from the new leader
 _STALL_CHECK_S: Final = 10.0
@@ -60,19 +60,18 @@ class RaftService(Service):
     def __init__(self, member: Member, on_stopping: Callable[[], None]) -> None:
         self._member = member
         self._on_stopping = on_stopping
-        self._stalls = LoopingCall(self._report_stall)
-        self._stalls.clock = member.reactor
+        self._stalls = PeriodicCall(member.reactor, _STALL_CHECK_S, self._report_stall)
 
     def startService(self) -> None:
         """Start the Raft clock, and connect to the other members."""
         super().startService()
-        self._stalls.start(_STALL_CHECK_S, now=False)
+        self._stalls.startService()
         self._member.start()
 
     def stopService(self) -> Deferred[None]:
         """Refuse new requests. The Deferred fires when all applied changes are in the database."""
         super().stopService()
-        self._stalls.stop()
+        self._stalls.stopService()
         self._on_stopping()
         return Deferred.fromCoroutine(self._member.stop())
 

@@ -12,7 +12,7 @@ from functools import partial
 from typing import Final
 
 from twisted.application.service import Service
-from twisted.internet.defer import CancelledError, Deferred
+from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import deferLater
 from twisted.logger import Logger
@@ -35,6 +35,7 @@ from twistedkv.storage.encryption.sources import keyring_of
 from twistedkv.storage.sql.log.dialect import MemberLock
 from twistedkv.storage.sql.log.keyreplica import Decrypt, KeyReplica
 from twistedkv.storage.sql.log.lockmonitor import LockMonitor
+from twistedkv.waiting.periodic import PeriodicCall
 from twistedkv.waiting.repeatederror import RepeatedError
 
 CHECK_INTERVAL_S: Final = 0.5
@@ -74,14 +75,15 @@ class StandbyService(Service):
             )
         self.preloader: KeyPreloader | None = None
         self._config = config
-        self._following: Deferred[None] | None = None
+        self._following = PeriodicCall(reactor, _AUTHORITY_S, self._follow_authority)
+        self._authority_error = RepeatedError()
         self._reactor = reactor
         self._ports = ports
         self._metrics = metrics
         self._on_waiting = on_waiting
         self._share_authority = share_authority
         self._replica = KeyReplica(database, config.value_cache_bytes, META_INSTALLED, self._decryption)
-        self._standby = Standby(LockMonitor(database), StorageWorker(reactor), reactor, self._begin_waiting)
+        self._standby = Standby(LockMonitor(database), StorageWorker(reactor, "standby"), reactor, self._begin_waiting)
 
     def _decryption(self, meta: Mapping[bytes, bytes]) -> Decrypt:
         keyring = keyring_of(self._config)  # again, because the active process may have got a new key
@@ -105,26 +107,21 @@ class StandbyService(Service):
         try:
             await self._standby.wait()
         finally:
-            if self._following is not None:
-                self._following.cancel()
+            self._following.stopService()
 
     async def _follow_authority(self) -> None:
         """If the other process replaces the CA, probes and clients must still be able to ask this one."""
-        last = RepeatedError()
-        while True:
-            await deferLater(self._reactor, _AUTHORITY_S)
-            try:
-                await self._share_authority()
-            except BackendError:
-                pass  # Standby logs that the database is away
-            except (CertificateFileError, OSError) as error:
-                if last.is_new(error):
-                    _log.warn("cannot update the certificates, will retry: {error}", error=error)
+        try:
+            await self._share_authority()
+        except BackendError:
+            pass  # Standby logs that the database is away
+        except (CertificateFileError, OSError) as error:
+            if self._authority_error.is_new(error):
+                _log.warn("cannot update the certificates, will retry: {error}", error=error)
 
     def _begin_waiting(self) -> None:
-        self._following = Deferred.fromCoroutine(self._follow_authority())
-        self._following.addErrback(lambda failure: failure.trap(CancelledError))
-        self.preloader = KeyPreloader(self._replica, StorageWorker(self._reactor), self._reactor)
+        self._following.startService()
+        self.preloader = KeyPreloader(self._replica, StorageWorker(self._reactor, "preloader"), self._reactor)
         self.preloader.start()
         ports, methods, metrics = self._ports, refused_methods(), self._metrics
         endpoints = StandbyEndpoints(lambda: self._standby.reason, metrics.exposition)

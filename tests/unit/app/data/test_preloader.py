@@ -47,6 +47,15 @@ class KeyPreloaderTests(SynchronousTestCase):
             self.clock.advance(INTERVAL_S)
             self.assertEqual(len(replica.answers), left)
 
+    def test_updates_after_an_unexpected_error(self) -> None:
+        """The error is logged, and the keys are loaded in the next interval."""
+        replica = ScriptedReplica()
+        self.start(replica, InlineWorker())
+        self.assertEqual(len(self.flushLoggedErrors(IndexError)), 1)
+        replica.answers = [False, True]
+        self.clock.advance(INTERVAL_S)
+        self.assertEqual(replica.answers, [])
+
     def test_finish(self) -> None:
         """The keys are handed over after the step that is being taken, without taking more."""
         replica, worker = ScriptedReplica(False), SteppedWorker()
