@@ -5,10 +5,12 @@ Once it has started, no other thread may use the backend. Calls run one at a tim
 
 from __future__ import annotations
 
+from collections import OrderedDict
 from collections.abc import Callable
+from functools import partial
 from queue import SimpleQueue
-from threading import Thread
-from typing import ParamSpec, TypeVar
+from threading import Lock, Thread
+from typing import Any, ParamSpec, TypeVar
 
 from twisted.internet.defer import Deferred, fail, succeed
 from twisted.internet.interfaces import IReactorFromThreads
@@ -25,7 +27,7 @@ class WorkerStoppedError(Exception):
 class StorageWorker:
     """Runs blocking calls one after another on its own thread, and returns their results as Deferreds.
 
-    A queue and a thread are faster than a thread pool of size one: a call costs one ``put`` and one
+    A queue and a thread are faster than a thread pool of size one: a call costs at most one ``put`` and one
     ``callFromThread``.
 
     Args:
@@ -33,10 +35,13 @@ class StorageWorker:
         name: of the thread.
     """
 
-    def __init__(self, reactor: IReactorFromThreads, name: str = "storage") -> None:
+    def __init__(self, reactor: IReactorFromThreads, name: str) -> None:
         self._name = name
         self._reactor = reactor
-        self._queue: SimpleQueue[Callable[[], None] | None] = SimpleQueue()
+        self._queue: OrderedDict[Deferred[Any], Callable[[], Any]] = OrderedDict()  # calls that have not started
+        self._lock = Lock()  # for the queue
+        # None wakes the thread. A function also ends it, and is then called on the reactor's thread.
+        self._signals: SimpleQueue[Callable[[], None] | None] = SimpleQueue()
         self._thread: Thread | None = None
 
     def start(self) -> None:
@@ -49,23 +54,15 @@ class StorageWorker:
         """Call ``blocking`` on the storage thread, after all earlier calls. The Deferred fires with its result or
         failure.
 
-        Cancelling the Deferred prevents the call if it has not started, and otherwise discards its result.
+        Cancelling the Deferred removes the call if it has not started, and otherwise discards its result.
         """
         if self._thread is None:
             return fail(WorkerStoppedError())
-        deferred: Deferred[T] = Deferred()  # one that was cancelled ignores its result
-
-        def work() -> None:
-            if deferred.called:  # it was cancelled
-                return
-            try:
-                value = blocking(*args, **kwargs)
-            except BaseException:
-                self._reactor.callFromThread(deferred.errback, Failure())
-            else:
-                self._reactor.callFromThread(deferred.callback, value)
-
-        self._queue.put(work)
+        deferred: Deferred[T] = Deferred(self._remove)
+        with self._lock:
+            self._queue[deferred] = partial(blocking, *args, **kwargs)
+        if self._signals.empty():  # one signal is enough for all calls, and more would pile up while a call hangs
+            self._signals.put(None)
         return deferred
 
     def stop(self) -> Deferred[None]:
@@ -74,15 +71,48 @@ class StorageWorker:
         if thread is None:
             return succeed(None)
         stopped: Deferred[None] = Deferred()
-
-        def join() -> None:
-            thread.join()  # returns immediately: this call was the thread's last
-            stopped.callback(None)
-
-        self._queue.put(lambda: self._reactor.callFromThread(join))
-        self._queue.put(None)
+        self._signals.put(partial(_join, thread, stopped))
         return stopped
 
+    def _remove(self, cancelled: Deferred[Any]) -> None:
+        """Free a call and its arguments now, because the thread may hang for a long time."""
+        with self._lock:
+            self._queue.pop(cancelled, None)
+
+    # --- on the storage thread -----------------------------------------------------------------------
+
     def _work(self) -> None:
-        while (work := self._queue.get()) is not None:
-            work()
+        on_ended = None
+        while on_ended is None:
+            on_ended = self._signals.get()
+            while self._run_next():
+                pass
+        self._reactor.callFromThread(on_ended)
+
+    def _run_next(self) -> bool:
+        """Run the oldest call. Returns False if there is none."""
+        with self._lock:
+            if not self._queue:
+                return False
+            deferred, call = self._queue.popitem(last=False)
+        try:
+            result = call()
+        except BaseException:
+            self._reactor.callFromThread(_deliver, deferred, Failure())
+        else:
+            self._reactor.callFromThread(_deliver, deferred, result)
+        return True
+
+
+def _deliver(deferred: Deferred[T], result: T | Failure) -> None:
+    if deferred.called:  # it was cancelled while the call was running
+        return
+    if isinstance(result, Failure):
+        deferred.errback(result)
+    else:
+        deferred.callback(result)
+
+
+def _join(thread: Thread, stopped: Deferred[None]) -> None:
+    thread.join()  # returns immediately: requesting this call was the thread's last action
+    stopped.callback(None)

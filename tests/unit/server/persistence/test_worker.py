@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from queue import Empty
 from threading import Event, current_thread, get_ident
+from weakref import ref
 
 from twisted.internet.defer import CancelledError
 from twisted.trial.unittest import SynchronousTestCase
@@ -18,7 +19,7 @@ class StorageWorkerTests(SynchronousTestCase):
     def setUp(self) -> None:
         """Start a worker."""
         self.reactor = SteppedReactor()
-        self.worker = StorageWorker(self.reactor)
+        self.worker = StorageWorker(self.reactor, "test")
         self.worker.start()
         self.addCleanup(self.stop)
 
@@ -84,6 +85,21 @@ class StorageWorkerTests(SynchronousTestCase):
         while not last.called:
             self.reactor.turn()
         self.assertEqual(done, ["last"])
+
+    def test_cancelled_call_is_freed(self) -> None:
+        """While a call hangs, the cancelled calls behind it keep no memory."""
+        gate = Event()
+        self.addCleanup(gate.set)
+        self.worker.run(gate.wait, WAIT_S)
+        for _ in range(100):
+            argument = Event()
+            weak = ref(argument)
+            waiting = self.worker.run(id, argument)
+            del argument
+            waiting.cancel()
+            self.failureResultOf(waiting, CancelledError)
+            self.assertIsNone(weak())
+        self.assertLessEqual(self.worker._signals.qsize(), 1)
 
     def test_stop_finishes_what_is_queued(self) -> None:
         """Stopping waits for all earlier calls and for the end of the thread."""

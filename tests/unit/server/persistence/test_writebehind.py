@@ -43,7 +43,7 @@ class WriteBehindTests(SynchronousTestCase):
     def setUp(self) -> None:
         """Start a worker with an empty buffer."""
         self.reactor = SteppedReactor()
-        self.worker = StorageWorker(self.reactor)
+        self.worker = StorageWorker(self.reactor, "test")
         self.worker.start()
         self.clock = Clock()
         self.backend = RefusingBackend()
