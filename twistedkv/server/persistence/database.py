@@ -25,7 +25,7 @@ from twistedkv.server.persistence.worker import StorageWorker
 from twistedkv.server.persistence.writebehind import WriteBehind
 from twistedkv.state.apply import META_APPLIED_INDEX, META_APPLIED_TERM, Applier
 from twistedkv.state.v2.records import count_changes, record_changes
-from twistedkv.storage.backend import Backend, BackendError, Batch, Bucket, Size, main_of
+from twistedkv.storage.backend import Backend, BackendError, Batch, Bucket, DatabaseUnavailableError, Size, main_of
 from twistedkv.storage.capabilities import Capabilities
 from twistedkv.storage.keyring import Keyring
 from twistedkv.storage.mvcc.fetching import Query, read_unless_compacted
@@ -33,6 +33,7 @@ from twistedkv.storage.mvcc.store import META_LIVE
 
 BACKLOG_ROWS = 50_000  # if more rows than this wait to be written, applying pauses
 BACKLOG_BYTES = 64 << 20
+MAX_CALLS = 4096  # of run_after_flush() that wait or run
 STALLED_S = 60.0  # a database that accepts no changes for longer makes the member not ready
 SILENT_S = 5.0  # clients stop waiting for a database that has answered no call for this long
 STOP_FLUSH_S = 10.0  # limit in case the database accepts no writes; the WAL has all changes, too
@@ -68,6 +69,7 @@ class MemberDatabase:
         self._before_write = self._after_write = self._store.revision  # in the database, around the last write
         self._stopped = False
         self.open_reads = 0  # database reads that are queued or running
+        self._calls = 0  # see MAX_CALLS
         self.size_bytes = 0  # at the last measurement
         self._is_measuring = False
         self._heard_s = self.clock.seconds()  # when the last call succeeded, or the current measurement began
@@ -137,7 +139,7 @@ class MemberDatabase:
     def ask(self, query: Query) -> Deferred[Any]:
         """Read data that the store does not have in memory. Waits for a write only if the query needs its changes."""
         if query.revision > (self._before_write if self._write_behind.is_writing else self._after_write):
-            return self.run_after_flush(query.run)
+            return self._after_flush(query.run)
         self.open_reads += 1
         return self.run(query.run).addBoth(self._ended)
 
@@ -170,10 +172,15 @@ class MemberDatabase:
         return self.ask(Query(partial(read_unless_compacted, dict.fromkeys(revisions)), main_of(max(revisions))))
 
     def run_after_flush(self, function: Callable[..., Any], *arguments: Any) -> Deferred[Any]:
-        """Run ``function(backend, *arguments)`` on the storage thread, after everything applied so far was written."""
-        self.open_reads += 1
-        running = self._write_behind.run_after_flush(function, self.backend, *arguments)
-        return running.addBoth(self._ended).addCallbacks(self._answered, self._failed)
+        """Run ``function(backend, *arguments)`` on the storage thread, after everything applied so far was written.
+
+        Hashes, snapshots and other requests for maintenance begin with this call. So that they cannot pile up while
+        the database hangs, it fails with DatabaseUnavailableError if :data:`MAX_CALLS` others have not ended.
+        """
+        if self._calls >= MAX_CALLS:
+            return fail(DatabaseUnavailableError(f"{MAX_CALLS} calls are waiting for the database"))
+        self._calls += 1
+        return self._after_flush(function, *arguments).addBoth(self._call_ended)
 
     def run(self, function: Callable[..., Any], *arguments: Any) -> Deferred[Any]:
         """Run ``function(backend, *arguments)`` on the storage thread, without waiting for pending writes."""
@@ -247,6 +254,15 @@ class MemberDatabase:
         """Start no more writes. The next start replays missing changes from the WAL."""
         self._stopped = True
         self._write_behind.stop()
+
+    def _after_flush(self, function: Callable[..., Any], *arguments: Any) -> Deferred[Any]:
+        self.open_reads += 1
+        running = self._write_behind.run_after_flush(function, self.backend, *arguments)
+        return running.addBoth(self._ended).addCallbacks(self._answered, self._failed)
+
+    def _call_ended(self, result: Any) -> Any:
+        self._calls -= 1
+        return result
 
     def _ended(self, result: Any) -> Any:
         self.open_reads -= 1

@@ -15,10 +15,11 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import deferLater
 from twisted.logger import Logger
 
+from twistedkv.errors import RequestTimeoutError
 from twistedkv.server.metrics.metrics import Metrics
 from twistedkv.server.waiters import Waiter
 from twistedkv.state.apply import META_INSTALLED
-from twistedkv.storage.backend import Backend, Bucket
+from twistedkv.storage.backend import Backend, Bucket, DatabaseUnavailableError
 from twistedkv.storage.mvcc.hashkv import KVHash
 from twistedkv.storage.mvcc.store import META_COMPACTION_DONE, Store
 from twistedkv.storage.paging import compact_step
@@ -28,6 +29,8 @@ from twistedkv.waiting.repeatederror import RepeatedError
 BATCH_ROWS = 25_000  # at most; etcd: 1,000. Here a batch writes a page for each key, and takes about 0.1 s
 HASHED_ROWS = 2_000  # per step, about 10 ms
 MAX_HASHES = 10  # etcd server/mvcc/hash.go, hashStorageMaxSize
+MAX_WAITING = 1024  # callers of swept(), and as many of hold_in_turn()
+MAX_HELD_S = 60.0  # after the sweeper has waited for this long, new holders wait for it
 PAUSE_S = 0.01  # etcd --compaction-sleep-interval
 RETRY_S = 1.0  # after an error of the database
 
@@ -45,7 +48,9 @@ class PhysicalCompaction:
 
     def reply(self, message: bytes) -> None:
         """The compaction was applied."""
-        self._sweeper.swept(self._revision).addCallback(lambda _: self._client.reply(message))
+        self._sweeper.swept(self._revision).addCallbacks(
+            lambda _: self._client.reply(message), lambda failure: self.fail(failure.value)
+        )
 
 
 @dataclass(eq=False)
@@ -75,11 +80,13 @@ class Sweeper:
         self.ended_s = 0.0  # when the last compaction ended
         self._compacted = self.store.compacted  # the store's compact revision at the last sweep()
         self._hashings: deque[KVHash] = deque()  # to be completed before rows are deleted
-        self._waiting: list[tuple[int, Deferred[None]]] = []
+        self._waiting: deque[tuple[int, Deferred[None]]] = deque()
         self._running = False
         self._sweeping: Deferred[None] = succeed(None)  # the current or last run of _sweep()
         self._holders = 0  # hold() calls without a release()
         self._released = DeferredGroup[None]()  # fired by the last release()
+        self._held_since_s: float | None = None  # while the deletion waits for the last release()
+        self._next_holders = DeferredGroup[None]()  # fired when the deletion ends or fails
         self._pins = Counter[int]()  # the number of running reads, by the compact revision at which they began
         self._unpinned = DeferredGroup[None]()  # fired when the last read of a compact revision ends
         self._stopped = False
@@ -92,14 +99,22 @@ class Sweeper:
         before, self._compacted = self._compacted, self.store.compacted
         if self._compacted > before and self.needs_hashes():
             self._hashings.append(KVHash(self._compacted, before, compacting=True))
+            if len(self._hashings) > MAX_HASHES + 1:
+                del self._hashings[1]  # the newer ones would replace its result; the first one may be running
         if not self._running and not self._stopped:
             self._running = True
             self._sweeping = Deferred.fromCoroutine(self._sweep()).addBoth(self._ended)
 
     def swept(self, revision: int) -> Deferred[None]:
-        """Fires when the rows dropped by the compaction at ``revision`` are deleted."""
+        """Fires when the rows dropped by the compaction at ``revision`` are deleted.
+
+        Fails with RequestTimeoutError if :data:`MAX_WAITING` later callers are waiting.
+        """
         if self.done >= revision:
             return succeed(None)
+        if len(self._waiting) >= MAX_WAITING:
+            _, oldest = self._waiting.popleft()  # its client is the most likely to have given up
+            oldest.errback(RequestTimeoutError())
         waiter: Deferred[None] = Deferred()
         self._waiting.append((revision, waiter))
         self.sweep()
@@ -108,6 +123,21 @@ class Sweeper:
     def hold(self) -> None:
         """Start no more batches until :meth:`release` was called as often as this method."""
         self._holders += 1
+
+    async def hold_in_turn(self) -> None:
+        """Like :meth:`hold`, but if holds have delayed a deletion for :data:`MAX_HELD_S`, first wait for its end.
+
+        Otherwise holds that overlap could stop the sweeper for ever.
+
+        Raises:
+            DatabaseUnavailableError: :data:`MAX_WAITING` other callers are waiting.
+        """
+        is_overdue = self._held_since_s is not None and self.clock.seconds() - self._held_since_s >= MAX_HELD_S
+        if len(self._next_holders) >= MAX_WAITING:
+            raise DatabaseUnavailableError(f"{MAX_WAITING} calls are waiting for a compaction")
+        if is_overdue or self._next_holders:
+            await self._next_holders.add()
+        self.hold()
 
     def release(self) -> None:
         """Undo one :meth:`hold`, and continue deleting after the last one."""
@@ -156,7 +186,7 @@ class Sweeper:
         failure = RepeatedError()
         while self.done < self.store.compacted:
             try:
-                await self._delete_up_to(self.store.compacted)
+                await self._take_turn()
             except CancelledError:
                 raise
             except Exception as error:  # of the database
@@ -164,12 +194,18 @@ class Sweeper:
                     _log.error("compaction failed, will retry: {error}", error=error)
                 await deferLater(self.clock, RETRY_S)
 
+    async def _take_turn(self) -> None:
+        try:
+            await self._delete_up_to(self.store.compacted)
+        finally:
+            self._next_holders.fire(None)
+
     def _ended(self, _: Any) -> None:
         self._running = False
 
     async def _delete_up_to(self, revision: int) -> None:
         began_s = self.clock.seconds()
-        while self._hashings:
+        while self._hashings and self._hashings[0].revision <= revision:  # later ones could go on for ever
             await self._no_holder()
             if await self.run_after_flush(self._hashings[0].advance, HASHED_ROWS):
                 await deferLater(self.clock, PAUSE_S)
@@ -206,10 +242,14 @@ class Sweeper:
     async def _no_holder(self) -> None:
         """Wait for the last :meth:`release`."""
         if self._holders:
-            await self._released.add()
+            self._held_since_s = self.clock.seconds()
+            try:
+                await self._released.add()
+            finally:
+                self._held_since_s = None
 
     def _answer_swept(self) -> None:
-        waiting, self._waiting = self._waiting, []
+        waiting, self._waiting = self._waiting, deque()
         for revision, waiter in waiting:
             if revision <= self.done:
                 waiter.callback(None)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.task import Clock
 from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
@@ -10,13 +10,14 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.support.logs import logged_warnings
 from tests.support.workers import InlineWorker, SteppedWorker
 from twistedkv.server.metrics.metrics import Metrics
-from twistedkv.server.persistence.database import STOP_FLUSH_S, MemberDatabase
+from twistedkv.server.persistence.database import MAX_CALLS, STOP_FLUSH_S, MemberDatabase
 from twistedkv.server.persistence.timerecorder import TimeRecorder
 from twistedkv.state.apply import Alarms, Applier
 from twistedkv.state.cluster.members import MemberInfo, Membership
 from twistedkv.state.lease import Lessor
 from twistedkv.storage.backend import Backend, BackendError, Batch, Bucket, RevisionTime
 from twistedkv.storage.memory import MemoryBackend
+from twistedkv.storage.mvcc.fetching import Query
 from twistedkv.storage.mvcc.index import KeyIndex
 from twistedkv.storage.mvcc.store import Store
 
@@ -48,6 +49,21 @@ class _Closed(MemoryBackend):
 
     def close(self) -> None:
         self.members = len(self.records(Bucket.MEMBERS))
+
+
+class HangTests(SynchronousTestCase):
+    def test_waiting_calls_are_limited(self) -> None:
+        """Further calls are refused until one has ended. The reads that applying needs are never refused."""
+        worker = SteppedWorker()
+        database = writer_of(new_applier(), MemoryBackend(), worker, Clock())
+        calls = [database.run_after_flush(bool) for _ in range(MAX_CALLS)]
+        self.failureResultOf(database.run_after_flush(bool), BackendError)
+        self.assertNoResult(database.ask(Query(bool, 100)))
+        calls[0].cancel()
+        self.failureResultOf(calls[0], CancelledError)
+        accepted = database.run_after_flush(bool)
+        worker.drain()
+        self.successResultOf(accepted)
 
 
 class StopTests(SynchronousTestCase):

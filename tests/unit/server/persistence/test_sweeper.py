@@ -11,9 +11,11 @@ from twisted.logger import capturedLogs, formatEvent
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.hashes import hash_kv
+from twistedkv.errors import RequestTimeoutError
 from twistedkv.server.metrics.metrics import Metrics
 from twistedkv.server.persistence import sweeper
-from twistedkv.server.persistence.sweeper import Sweeper
+from twistedkv.server.persistence.sweeper import MAX_HASHES, MAX_HELD_S, PhysicalCompaction, Sweeper
+from twistedkv.server.waiters import DeferredWaiter
 from twistedkv.storage.backend import MAX_MAIN, BackendError, Bucket, pack
 from twistedkv.storage.memory import MemoryBackend
 from twistedkv.storage.mvcc.hashkv import KVHash
@@ -122,6 +124,39 @@ class SweeperTests(SynchronousTestCase):
         self.sweeper.release()
         self.assertEqual(self.clock.getDelayedCalls(), [])
 
+    def test_overlapping_holds(self) -> None:
+        """After a while, new holders wait for the deletion, but only a limited number of them."""
+        self.patch(sweeper, "MAX_WAITING", 2)
+        self.sweeper.hold()
+        self.store.compact(251)
+        self.sweeper.sweep()
+        self.successResultOf(self.sweeper.hold_in_turn())
+        self.sweeper.release()
+        self.clock.advance(MAX_HELD_S)
+        first = Deferred.fromCoroutine(self.sweeper.hold_in_turn())
+        self.sweeper.release()
+        second = Deferred.fromCoroutine(self.sweeper.hold_in_turn())
+        self.failureResultOf(self.sweeper.hold_in_turn(), BackendError)
+        self.assertNoResult(first)
+        self.assertNoResult(second)
+        self.clock.pump([0.01] * 10)
+        self.assertEqual(self.rows(), 2)
+        self.successResultOf(first)
+        self.successResultOf(second)
+
+    def test_waiting_clients_are_limited(self) -> None:
+        """While the database fails, the oldest physical compaction times out to make room for a new one."""
+        self.patch(sweeper, "MAX_WAITING", 2)
+        self.trouble = BackendError("disk full")
+        clients = {revision: DeferredWaiter[bytes]() for revision in (10, 20, 30)}
+        for revision, client in clients.items():
+            self.store.compact(revision)
+            PhysicalCompaction(self.sweeper, revision, client).reply(b"done")
+        self.failureResultOf(clients.pop(10).deferred, RequestTimeoutError)
+        self.trouble = None
+        self.clock.pump([1.0] * 5)
+        self.assertEqual([self.successResultOf(client.deferred) for client in clients.values()], [b"done"] * 2)
+
     def test_stop_in_a_pause(self) -> None:
         """No timer is left after a stop, and the next start continues."""
         self.store.compact(251)
@@ -199,6 +234,29 @@ class HashTests(SynchronousTestCase):
         self.clock.pump([0.01] * 20)
         self.assertEqual([made.value for made in self.sweeper.hashes.values()], expected)
         self.assertEqual(self.sweeper.done, 21)
+
+    def test_waiting_hashes_are_limited(self) -> None:
+        """Hashes that newer ones would replace are not computed."""
+        self.put(50)
+        expected = self.hash(49, 48)
+        self.sweeper.hold()
+        for revision in range(2, 50):
+            self.store.compact(revision)
+            self.sweeper.sweep()
+        self.assertEqual(len(self.sweeper._hashings), MAX_HASHES + 1)
+        self.sweeper.release()
+        self.clock.pump([0.01] * 300)
+        self.assertEqual(list(self.sweeper.hashes), list(range(40, 50)))
+        self.assertEqual(self.sweeper.hashes[49].value, expected)
+
+    def test_frequent_compactions(self) -> None:
+        """Rows are deleted even if compactions arrive faster than they are hashed."""
+        self.put(50)
+        for revision in range(20, 50):
+            self.store.compact(revision)
+            self.sweeper.sweep()
+            self.clock.advance(0.01)
+        self.assertGreaterEqual(self.sweeper.done, 20)
 
     def test_replaced_data(self) -> None:
         """After a snapshot has replaced the data, members get no hashes of what was there before."""
