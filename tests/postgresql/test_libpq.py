@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import socket
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from tempfile import mkdtemp
@@ -26,6 +27,22 @@ from twistedkv.storage.wal.base import WALUnavailableError
 from twistedkv.storage.wal.format import Recovered
 
 WAITING = "FROM pg_stat_activity WHERE wait_event = 'SyncRep'"
+
+
+class AbortTests(SynchronousTestCase):
+    def test_reused_descriptor(self) -> None:
+        """An abort ends its own connection, even if another socket has taken the number of libpq's descriptor."""
+        url = server_url().set(drivername="postgresql").render_as_string(hide_password=False)
+        session = libpq.DriverConnection.connect(url)
+        self.addCleanup(session.close)
+        ours, theirs = socket.socketpair()
+        with ours, theirs:
+            self.patch(session, "fileno", ours.fileno)
+            session.abort()
+            self.assertEqual(ours.send(b"open"), 4)
+        self.assertRaises(OperationalError, session.execute, "SELECT 1")
+        session.close()
+        session.abort()
 
 
 class AnswerTests(SynchronousTestCase):

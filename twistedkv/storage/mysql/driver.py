@@ -5,6 +5,7 @@ from __future__ import annotations
 import socket
 import ssl
 from contextlib import suppress
+from threading import Lock
 from typing import Any
 
 from pymysql import Error as Error
@@ -27,6 +28,7 @@ class Session(Connection):
     def __init__(self, url: MySQLURL, host: str, port: int, client_flag: int = 0) -> None:
         self.settings: dict[str, str] = {}  # some of the server's variables; the dialect reads them
         self.sent_bytes = 0  # of statements other than queries
+        self._closing = Lock()
         mode = self._ssl_mode = url.tls["ssl-mode"]
         super().__init__(
             **({"host": host, "port": port} if port else {"unix_socket": host}),
@@ -79,12 +81,18 @@ class Session(Connection):
 
     def abort(self) -> None:
         """Make the current and all later calls fail. May be called on any thread."""
-        with suppress(OSError, TypeError):  # it is closed already
+        with self._closing, suppress(OSError, TypeError):  # it is closed already
             socket.socket.shutdown(self._sock, socket.SHUT_RDWR)  # below TLS, whose state belongs to the other thread
 
     def close(self) -> None:
         with suppress(Error):  # PyMySQL refuses a second call
             super().close()
+
+    def _force_close(self) -> None:
+        # PyMySQL closes the socket here, also after an error. Without the lock, abort() could shut down another socket
+        # that has just got the same descriptor.
+        with self._closing:
+            super()._force_close()  # type: ignore[misc]
 
 
 def _context(tls: dict[str, str]) -> ssl.SSLContext:

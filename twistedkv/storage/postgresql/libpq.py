@@ -51,6 +51,8 @@ class DriverConnection(psycopg.Connection[Any]):
         self.warning = ""
         self.is_unreplicated = False
         self._closing = Lock()
+        # libpq closes its descriptor as soon as the connection is lost, and another file may then get the same number.
+        self._duplicate = socket.socket(fileno=os.dup(self.fileno()))
         self.add_notice_handler(self._note)
 
     def check_replicated(self) -> None:
@@ -86,18 +88,18 @@ class DriverConnection(psycopg.Connection[Any]):
 
     def abort(self) -> None:
         """Make the current call and all later ones fail. Blocks. May be called on any thread."""
-        with self._closing:
+        with self._closing:  # keeps the PGconn from being freed
             # Before libpq 17, a cancellation has no time limit, and blocks all threads.
             if self.pgconn.transaction_status == pq.TransactionStatus.ACTIVE and psycopg.capabilities.has_cancel_safe():
                 # While the server waits for a standby, it does not notice that its client is gone, and keeps the locks.
                 with suppress(psycopg.Error):
                     self.cancel_safe(timeout=CANCEL_WAIT_S)
-            with suppress(psycopg.Error, OSError), socket.socket(fileno=os.dup(self.fileno())) as duplicate:
-                duplicate.shutdown(socket.SHUT_RDWR)
+            with suppress(OSError):  # it is closed already
+                self._duplicate.shutdown(socket.SHUT_RDWR)
 
     def close(self) -> None:
         """Disconnect, but not while :meth:`abort` uses the connection."""
-        with self._closing:
+        with self._closing, self._duplicate:
             super().close()
 
     def _note(self, notice: Diagnostic) -> None:

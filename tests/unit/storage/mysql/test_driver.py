@@ -28,3 +28,21 @@ class LoginTests(SynchronousTestCase):
                 server.shutdown(socket.SHUT_WR)
                 self.assertRaises(OperationalError, session.connect, ours)
                 self.assertEqual(b"secret" in server.recv(1 << 16), is_sent)
+
+
+class AbortTests(SynchronousTestCase):
+    def test_not_while_the_socket_is_closed(self) -> None:
+        """An abort waits while PyMySQL closes the socket after an error, because the descriptor may be reused."""
+        session = Session(parse("mysql://u@h/db"), "h", 1)
+        is_locked = []
+
+        class Observed(socket.socket):
+            def close(self) -> None:
+                is_locked.append(session._closing.locked())
+                super().close()
+
+        ours, server = socket.socketpair()
+        server.close()
+        self.assertRaises(OperationalError, session.connect, Observed(fileno=ours.detach()))
+        self.assertTrue(is_locked[0])
+        session.abort()
