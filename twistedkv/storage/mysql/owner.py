@@ -14,10 +14,12 @@ from time import monotonic
 from uuid import uuid4
 
 from sqlalchemy import Connection
+from twisted.logger import Logger
 
 from twistedkv.storage.backend import BackendError
 from twistedkv.storage.mysql.advice import number_of
 from twistedkv.storage.mysql.driver import CONNECT_S, Error, Session
+from twistedkv.waiting.repeatederror import RepeatedError
 
 BEAT_S = 1.0
 SILENCE_S = 15.0  # longer than a cluster stands still when it has lost a node
@@ -27,6 +29,8 @@ _CREATE = (
     " (id INT PRIMARY KEY, process VARCHAR(32) NOT NULL, beat BIGINT NOT NULL) ENGINE = InnoDB"
 )
 _CHANGE = "UPDATE member_owner SET process = %s, beat = beat + 1 WHERE id = 1 AND process = %s"
+
+_log = Logger()
 
 
 class Owner:
@@ -86,11 +90,19 @@ class Owner:
         return bool(session.affected_rows())
 
     def _beat(self) -> None:
+        last = RepeatedError()
         while True:
-            with suppress(Error, BackendError), closing(self._connect()) as session:
-                session.limit_answers(CONNECT_S)
-                while not self._released.wait(BEAT_S):
-                    session.execute(_CHANGE, self._process, self._process)
-                session.execute(_CHANGE, "", self._process)
+            try:
+                self._beat_in_one_session()
+            except Exception as error:  # without a heartbeat, another process would take the row
+                if last.is_new(error):
+                    _log.failure("unexpected error in the heartbeat, will retry")
             if self._released.wait(BEAT_S / 4):
                 return
+
+    def _beat_in_one_session(self) -> None:
+        with suppress(Error, BackendError), closing(self._connect()) as session:
+            session.limit_answers(CONNECT_S)
+            while not self._released.wait(BEAT_S):
+                session.execute(_CHANGE, self._process, self._process)
+            session.execute(_CHANGE, "", self._process)
