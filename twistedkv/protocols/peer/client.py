@@ -11,11 +11,12 @@ from io import BytesIO
 from typing import Any, Final, Protocol
 
 from twisted.internet.defer import CancelledError, Deferred
-from twisted.internet.interfaces import IDelayedCall
+from twisted.internet.interfaces import IDelayedCall, IProtocolFactory, IStreamClientEndpoint
 from twisted.internet.protocol import Protocol as TwistedProtocol
 from twisted.internet.protocol import connectionDone
 from twisted.internet.task import deferLater
 from twisted.python.failure import Failure
+from zope.interface import implementer
 
 from twistedkv.config.urls import Url
 from twistedkv.protocols.http1.bodies import Body, InvalidDataError, ResponseHead, parse_response
@@ -285,7 +286,7 @@ class Dialler:
         context: for https URLs; must offer only ``http/1.1``. Without it, https URLs fail.
 
     Attributes:
-        secured: the open connections to https URLs.
+        secured: the open connections to https URLs, including those whose handshake is not over.
     """
 
     def __init__(self, reactor: Reactor, context: ClientContext | None) -> None:
@@ -304,6 +305,22 @@ class Dialler:
             raise ValueError(f"no certificate authority to verify {url} by")
         wrap = self._context.wrap_for(url.host) if self._context is not None and url.secure else None
         endpoint = tcp_endpoint(self.reactor, url.host, url.port, DIAL_TIMEOUT_S)
-        await open_connection(client, self.reactor, endpoint, wrap, DIAL_TIMEOUT_S, self.secured.discard)
         if url.secure:
-            self.secured.add(client.transport)
+            endpoint = _RecordingEndpoint(endpoint, self.secured)
+        await open_connection(client, self.reactor, endpoint, wrap, DIAL_TIMEOUT_S, self.secured.discard)
+
+
+@implementer(IStreamClientEndpoint)
+class _RecordingEndpoint:
+    """Adds each connection to a set before its TLS handshake, so that a revocation during the handshake reaches it."""
+
+    def __init__(self, endpoint: IStreamClientEndpoint, connections: set[DirectTransport]) -> None:
+        self._endpoint = endpoint
+        self._connections = connections
+
+    def connect(self, protocolFactory: IProtocolFactory) -> Deferred[Any]:  # noqa: N803
+        return self._endpoint.connect(protocolFactory).addCallback(self._record)
+
+    def _record(self, transport: Any) -> Any:
+        self._connections.add(transport)
+        return transport

@@ -311,17 +311,22 @@ class StreamReader:
             self._client.abort()
 
     def lost(self, reason: Failure) -> None:
+        self._urls.failed(self._url)
+        if self._running:  # first, because an error below would otherwise leave the peer without this stream for good
+            self._redial = self._dialler.reactor.callLater(self._pause_s, self._dial)
+            self._pause_s = min(self._pause_s * 1.5, MAX_REDIAL_S)
+        try:
+            self._report_loss(reason)
+        finally:
+            self._ended()
+
+    def _report_loss(self, reason: Failure) -> None:
         if isinstance(reason.value, InvalidDataError):
             self._observer.receive_failed(self._remote)
         if self._status == 0 and reason.check(ConnectionDone, ConnectionLost):
             self._report("it closed the connection without a response; its log may say why")
         elif self._status in (0, 200) and not reason.check(CancelledError):  # we have said why we gave up
             self._report(loss_reason(reason))
-        self._ended()
-        self._urls.failed(self._url)
-        if self._running:
-            self._redial = self._dialler.reactor.callLater(self._pause_s, self._dial)
-            self._pause_s = min(self._pause_s * 1.5, MAX_REDIAL_S)
 
     def _dial(self) -> None:
         self._redial = None

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ssl
 from dataclasses import replace
+from pathlib import Path
 
 from twisted.internet.protocol import ServerFactory
 from twisted.python.failure import Failure
@@ -12,6 +13,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.support.fakes import FakeSocket, Recorder
 from tests.support.peernet import CLUSTER, Network, pieces
 from tests.support.pki import ensure_certificates
+from tests.support.revocation import revocation_list
 from tests.unit.protocols.peer.network import APPEND, HEARTBEAT, VOTE, NetworkCase, append, snapshot
 from twistedkv.protocols.http1.bodies import chunk
 from twistedkv.protocols.peer import context, pipeline, streams
@@ -22,6 +24,7 @@ from twistedkv.protocols.peer.site import MAX_SNAPSHOTS
 from twistedkv.protocols.peer.streams import MAX_WAITING, READ_TIMEOUT_S, loss_reason
 from twistedkv.protocols.tls.contexts import TLSConfig
 from twistedkv.protocols.tls.layer import ClientContext, ServerContext
+from twistedkv.protocols.tls.revocation import INTERVAL_S
 from twistedkv.raft.messages import Entry, Message, MessageType
 
 
@@ -78,6 +81,17 @@ class StreamTests(NetworkCase):
         self.assertTrue(all(abs(drift_s) < 0.2 for _, _, drift_s in trips))
         self.assertEqual((self.first.messages, self.second.messages), ([], []))
         self.assertEqual((self.one.active_since(2), self.one.version(2)), (0.0, (3, 5, True, False)))
+
+    def test_error_at_the_loss_of_a_stream(self) -> None:
+        """The stream is opened again, even if reporting its loss has failed."""
+        self.network.introduce()
+        patch = self.patch(self.network.observers[2], "stream_active", lambda *_: 1 / 0)
+        self.network.break_all()
+        patch.restore()
+        self.assertEqual(len(self.flushLoggedErrors(ZeroDivisionError)), 2)
+        self.network.observers[2].active.clear()
+        self.network.run(1)
+        self.assertEqual(self.network.observers[2].active, {(1, kind) for kind in StreamKind})
 
     def test_silent_peer_is_given_up(self) -> None:
         """A stream without keepalives is closed and opened again."""
@@ -478,6 +492,27 @@ class Scripted(ServerFactory):
 
 
 class SecureTests(SynchronousTestCase):
+    def test_revoked_during_an_outgoing_handshake(self) -> None:
+        """A handshake that this member has begun before the peer's certificate was revoked fails."""
+        made, network, revoked = ensure_certificates(self.mktemp()), Network(), Path(self.mktemp())
+        revoked.write_bytes(revocation_list())
+        config = TLSConfig(str(made.peer.certificate), str(made.peer.key), str(made.ca.certificate), True)
+        for member, own in {1: replace(config, crl_file=str(revoked)), 2: config}.items():
+            network.tls = tuple(kind(own, network.reactor, ("http/1.1",)) for kind in (ServerContext, ClientContext))
+            network.add(member)
+        network.peers[1].set_peer(2, [network.url(2)])
+        network.peers[1].send([Message(VOTE, 2, 1, 9)])
+        network.reactor.advance(0)
+        network._connect()
+        revoked.write_bytes(revocation_list(made.peer.certificate))
+        network.reactor.advance(INTERVAL_S)
+        network.settle()
+        self.assertEqual(network.receivers[2].messages, [])
+        for peers in network.peers.values():
+            peers.stop()
+            network.settle()
+        self.assertEqual(network.peers[1]._context.dialler.secured, set())
+
     def test_mutual_tls(self) -> None:
         """With certificates from the same CA, members communicate over TLS; others are refused."""
         made = ensure_certificates(self.mktemp())
