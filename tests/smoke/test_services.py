@@ -15,6 +15,7 @@ from twisted.internet.defer import CancelledError, Deferred, fail, maybeDeferred
 from twisted.trial.unittest import TestCase
 
 from tests.support.encryption import NEW, write_keys
+from tests.support.workers import WAIT_S
 from twistedkv import embed
 from twistedkv.app.service import MemberService
 
@@ -35,11 +36,13 @@ CHILDREN = [
     "leadership",
     "backup",
 ]
+AWAITED_THREADS = {"database", "wal", "audit"}
+UNAWAITED_THREADS = {"keys", "shipping", "backup"}  # a stop does not wait for them, because they may hang
 
 
 def resources(member: MemberService) -> set[object]:
     """The storage threads of this process, and the member's open files."""
-    found: set[object] = {thread for thread in threading.enumerate() if thread.name == "storage"}
+    found: set[object] = {each for each in threading.enumerate() if each.name in AWAITED_THREADS | UNAWAITED_THREADS}
     for descriptor in os.listdir("/proc/self/fd"):
         with contextlib.suppress(FileNotFoundError):  # the descriptor that has listed the directory
             target = os.readlink(f"/proc/self/fd/{descriptor}")
@@ -86,8 +89,10 @@ class ServiceTests(TestCase):
         """Stop the member, and check that nothing is left open."""
         await member.stopService()
         self.assertEqual(list(member), [], name)
-        if name != "backup":  # its stop does not wait for its thread, which may hang
-            self.assertEqual(resources(member) - before, set(), name)
+        for thread in set(threading.enumerate()) - before:
+            if thread.name in UNAWAITED_THREADS:
+                thread.join(WAIT_S)
+        self.assertEqual(resources(member) - before, set(), name)
 
     async def test_children_by_name(self) -> None:
         """``getServiceNamed`` finds the running children, and the children of ``tasks``."""
@@ -95,6 +100,7 @@ class ServiceTests(TestCase):
         member.startService()
         await member.when_ready()
         self.assertEqual([child.name for child in member], CHILDREN)
+        self.assertLessEqual(AWAITED_THREADS | UNAWAITED_THREADS, {thread.name for thread in threading.enumerate()})
         for name in CHILDREN:
             self.assertTrue(member.getServiceNamed(name).running, name)
             self.assertIs(member.getServiceNamed(name).parent, member)
