@@ -176,7 +176,7 @@ class MaintenanceService:
     async def _hash_in_steps(self, call: Call) -> int:
         """Run :func:`_hash_everything` while no compaction deletes rows. Ends early if the client goes away."""
         steps = _hash_everything(self.database.backend)
-        self.sweeper.hold()
+        await self.sweeper.hold_in_turn()
         try:
             value: int | None = await self.database.run_after_flush(lambda _: next(steps))
             while value is None and not call.done:

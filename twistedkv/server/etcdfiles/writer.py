@@ -218,7 +218,11 @@ async def copy_state(
         BackendError: the database failed or was stopped, or a snapshot has replaced the state meanwhile.
     """
     copy = StateCopy(directory, with_times, for_member, is_encrypted=state.database.keyring is not None)
-    state.sweeper.hold()
+    try:
+        await state.sweeper.hold_in_turn()
+    except BaseException:
+        copy.close()  # the storage thread has not used it yet
+        raise
     try:
         await state.database.run_after_flush(copy.begin, int(state.wall_s() * 1e9))
         while wanted():
