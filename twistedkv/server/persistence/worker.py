@@ -9,7 +9,7 @@ from collections import OrderedDict
 from collections.abc import Callable
 from functools import partial
 from queue import SimpleQueue
-from threading import Lock, Thread
+from threading import RLock, Thread
 from typing import Any, ParamSpec, TypeVar
 
 from twisted.internet.defer import Deferred, fail, succeed
@@ -39,7 +39,7 @@ class StorageWorker:
         self._name = name
         self._reactor = reactor
         self._queue: OrderedDict[Deferred[Any], Callable[[], Any]] = OrderedDict()  # calls that have not started
-        self._lock = Lock()  # for the queue
+        self._lock = RLock()  # for the queue; a finalizer may ask for a call while the lock is held
         # None wakes the thread. A function also ends it, and is then called on the reactor's thread.
         self._signals: SimpleQueue[Callable[[], None] | None] = SimpleQueue()
         self._thread: Thread | None = None

@@ -86,7 +86,7 @@ class KeyChanger(PeriodicTask, Collector):
         self.check_now()
 
     def stopService(self) -> None:
-        """Stop after the current step. The next start continues."""
+        """Stop after the current step, without waiting for it. The next start continues."""
         super().stopService()
         self.worker.stop()
 
