@@ -190,6 +190,8 @@ class Sweeper:
             except CancelledError:
                 raise
             except Exception as error:  # of the database
+                if self._stopped:  # by this error, when it was too late to cancel the call
+                    return
                 if failure.is_new(error):
                     _log.error("compaction failed, will retry: {error}", error=error)
                 await deferLater(self.clock, RETRY_S)

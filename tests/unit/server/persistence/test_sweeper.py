@@ -8,6 +8,7 @@ from typing import Any
 from twisted.internet.defer import Deferred, fail, succeed
 from twisted.internet.task import Clock
 from twisted.logger import capturedLogs, formatEvent
+from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.hashes import hash_kv
@@ -92,6 +93,20 @@ class SweeperTests(SynchronousTestCase):
         self.clock.pump([0.01] * 10)
         self.successResultOf(swept)
         self.assertEqual(self.rows(), 2)
+
+    def test_an_error_that_stops_the_member(self) -> None:
+        """There is no retry if the failure of a batch has stopped the sweeper."""
+
+        def stop(failure: Failure) -> Failure:
+            self.sweeper.stop()
+            return failure
+
+        batch: Deferred[Any] = Deferred()
+        self.sweeper = Sweeper(self.store, lambda *_: batch.addErrback(stop), self.clock, -1, Metrics())
+        self.store.compact(251)
+        self.sweeper.sweep()
+        batch.errback(BackendError("damaged"))
+        self.assertEqual(self.clock.getDelayedCalls(), [])
 
     def test_hold(self) -> None:
         """Nothing is deleted between the first hold and the last release. Then deleting continues where it stopped."""
