@@ -8,6 +8,7 @@ from __future__ import annotations
 import argparse
 import sys
 import time
+import traceback
 from contextlib import nullcontext
 from functools import partial
 from multiprocessing import Pool
@@ -47,6 +48,8 @@ def try_seed(seed: int, without: str | None) -> Outcome:
             world = run_seed(seed, Path(directory))
         except Violation as violation:
             return Outcome(True, f"seed {seed} FAILED: {violation.__cause__}", str(violation))
+        except Exception as error:  # of a check itself; the other seeds go on
+            return Outcome(True, f"seed {seed} FAILED: {error!r}", traceback.format_exc())
     summary = (
         f"seed {seed}: {time.process_time() - began_s:.1f} s, {world.truth.last} entries,"
         f" {world.counts['fault']} faults, {world.checks.elections} elections, {world.history.answers} answers;"
