@@ -177,7 +177,8 @@ def _choose_span(place: str, spans: list[Span], target: Target) -> Span:
         candidates = reaching or candidates
     else:  # a series that had ended gives way to its successor
         youngest_began_ms = max(_began_ms(spans, each.series) for each in candidates)
-        candidates = [each for each in candidates if each.end.time_ms >= youngest_began_ms]
+        lasting = [each for each in candidates if each.end.time_ms >= youngest_began_ms]
+        candidates = lasting or candidates  # after a clock was set back, a series can end before it began
     if len(candidates) > 1:
         names = " and ".join(each.series for each in candidates)
         raise BackupError(f"{place} has the series {names}; see snapshot list, and choose one with --series")
