@@ -33,6 +33,8 @@ from twistedkv.server.metrics.metrics import Metrics
 
 METRICS_TEXT: Final = Fields([(b"Content-Type", b"text/plain; version=0.0.4; charset=utf-8")])
 
+_NO_COMMITS: Final = "too few members can store changes; tkv doctor names them"
+
 Query = Mapping[str, Sequence[str]]
 Checks = Mapping[str, Callable[[], Awaitable[None]]]  # each one raises if it fails
 
@@ -118,6 +120,8 @@ class Endpoints:
             checks["database"] = self._check_database
         if self._member.obstacle:
             checks["progress"] = self._check_progress
+        if self._member.lacks_commits:
+            checks["commits"] = self._check_commits
         return checks
 
     async def _health(self, query: Query) -> Answer:
@@ -154,7 +158,7 @@ class Endpoints:
         if member.obstacle:
             return f"STUCK:{member.obstacle}"
         if member.lacks_commits:
-            return "NO COMMITS:too few members can store changes; tkv doctor names them"
+            return f"NO COMMITS:{_NO_COMMITS}"
         return ""
 
     async def _run(self, kind: str, checks: Checks, query: Query) -> Answer:
@@ -187,6 +191,10 @@ class Endpoints:
     async def _check_progress(self) -> None:
         if self._member.obstacle:
             raise _CheckFailed(self._member.obstacle)
+
+    async def _check_commits(self) -> None:
+        if self._member.lacks_commits:
+            raise _CheckFailed(_NO_COMMITS)
 
     async def _check_voter(self) -> None:
         if self._member.is_learner:

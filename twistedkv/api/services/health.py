@@ -2,6 +2,7 @@
 
 As in etcd 3.5, the only known service name is the empty one, and a member is SERVING even without a leader or with
 alarms. Use ``/readyz`` to detect those. Unlike in etcd, a member that cannot write or apply is NOT_SERVING.
+Whether the others can do so makes no difference: the status would become SERVING again whenever the leader is lost.
 Sources: grpc/grpc ``doc/health-checking.md``; etcd ``server/etcdserver/api/v3rpc/grpc.go``, Server.
 """
 

@@ -126,6 +126,14 @@ class CheckTests(EndpointCase):
         self.assert_says("/readyz?exclude=database", 200, "ok\n")
         self.assert_says("/livez", 200, "ok\n")
 
+    def test_no_commits(self) -> None:
+        """While no write can succeed, a member is alive, but neither healthy nor ready; the check can be excluded."""
+        self.view.lacks_commits = True
+        self.assertIn(b"NO COMMITS:too few members", self.get("/health").body)
+        self.assertIn(b"[-]commits failed: too few members", self.get("/readyz").body)
+        self.assert_says("/readyz?exclude=commits", 200, "ok\n")
+        self.assert_says("/livez", 200, "ok\n")
+
     def test_selected_checks(self) -> None:
         """Checks can be excluded by a parameter, or requested one by one."""
         self.view.raised = ["CORRUPT"]
