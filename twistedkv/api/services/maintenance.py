@@ -5,10 +5,10 @@ Source: etcd ``server/etcdserver/api/v3rpc/maintenance.go``.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine, Iterator
+from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 import google_crc32c
 from twisted.internet.defer import Deferred, TimeoutError
@@ -24,6 +24,7 @@ from twistedkv.errors import (
     NoLeaderError,
     NotLeaderError,
     RPCError,
+    TooManyRequestsError,
 )
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.membership_pb2 import DowngradeInfoSetRequest
@@ -51,6 +52,9 @@ from twistedkv.storage.mvcc.encoding import encode_rows, interleaved
 from twistedkv.storage.mvcc.store import META_REVISION
 from twistedkv.storage.paging import scan_page
 
+T = TypeVar("T")
+
+MAX_JOBS: Final = 32  # hashes and defragmentations at a time; they stay while the database hangs, even without a client
 SIZE_TIMEOUT_S: Final = 2.0  # clients wait five seconds for the status
 
 # Members divide the recent v2 events into records differently, and etcd's Hash does not include v2 keys.
@@ -83,6 +87,9 @@ class MaintenanceService:
     transfer: Callable[[int], Deferred[int]]  # makes another member the leader
     wal_writer: WALWriter
     watchdog: Watchdog
+
+    def __post_init__(self) -> None:
+        self._jobs = 0
 
     def methods(self) -> list[ServerMethod]:
         """The methods of this service, for the method table."""
@@ -157,10 +164,24 @@ class MaintenanceService:
             return self.quota.size, self.database.failure or str(error)
         return size, self.database.failure
 
+    def _run_job(self, job: Callable[[], Awaitable[T]]) -> Deferred[T]:
+        """Run a job that needs the database. It counts towards :data:`MAX_JOBS` even after its call has ended."""
+
+        async def counted() -> T:
+            if self._jobs >= MAX_JOBS:
+                raise TooManyRequestsError
+            self._jobs += 1
+            try:
+                return await job()
+            finally:
+                self._jobs -= 1
+
+        return with_database(self.database, lambda: Deferred.fromCoroutine(counted()))
+
     async def _hash_kv(self, call: Call) -> bytes:
         """Hash all keys as of a revision, without compacted revisions."""
         revision = pb.HashKVRequest.FromString(call.message).revision
-        found = await with_database(self.database, lambda: Deferred.fromCoroutine(self.hash_at(revision)))
+        found = await self._run_job(partial(self.hash_at, revision))
         response = pb.HashKVResponse(
             hash=found.hash, compact_revision=found.compact_revision, hash_revision=revision or found.revision
         )
@@ -169,7 +190,7 @@ class MaintenanceService:
     async def _hash(self, call: Call) -> bytes:
         """Hash the whole database. Only members of the same version have comparable hashes."""
         began_s = self.clock.seconds()
-        value = await with_database(self.database, lambda: Deferred.fromCoroutine(self._hash_in_steps(call)))
+        value = await self._run_job(partial(self._hash_in_steps, call))
         self.metrics.hash.observe(self.clock.seconds() - began_s)
         return self.headers.now() + pb.HashResponse(hash=value).SerializeToString()
 
@@ -192,7 +213,7 @@ class MaintenanceService:
         metrics.defragmenting += 1
         step = partial(self.database.run_after_flush, lambda backend: backend.defragment())
         try:
-            while not (call.done or await with_database(self.database, step)):
+            while not (call.done or await self._run_job(step)):
                 pass
             # Otherwise the old size could raise the alarm NOSPACE again, right after the client has disarmed it.
             await self.quota.refresh()

@@ -20,6 +20,7 @@ from twistedkv.errors import (
     KVError,
     NotLeaderError,
     RequestTimeoutError,
+    TooManyRequestsError,
 )
 from twistedkv.pb.rpc_pb2 import (
     CORRUPT,
@@ -75,6 +76,21 @@ class HashTests(MaintenanceCase):
         self.member.answer("Compact", CompactionRequest(revision=7))
         worker.release()
         self.assertEqual(HashResponse.FromString(hashing.sent[0]).hash, expected)
+
+
+class JobTests(MaintenanceCase):
+    def test_jobs_do_not_pile_up_while_the_database_hangs(self) -> None:
+        """They count although their calls have ended, until the database answers."""
+        self.patch(maintenance, "MAX_JOBS", 3)
+        names = ("Hash", "HashKV", "Defragment")
+        self.member.station.slow_database()
+        for name in names:
+            self.call(name).interrupt(RequestTimeoutError())
+        for name in names:
+            self.assertIsInstance(self.call(name).error, TooManyRequestsError)
+        self.member.station.worker.release()
+        self.member.turn()
+        self.assertIsNone(self.call("Hash").error)
 
 
 class DefragmentTests(MaintenanceCase):
