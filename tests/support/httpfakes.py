@@ -31,6 +31,7 @@ from twistedkv.protocols.httpserver import REFUSAL_DELAY_S, HTTP1Server
 from twistedkv.protocols.rpc import Call, MethodTable, Peer, ServerMethod
 from twistedkv.protocols.sockets.writebatch import WriteBatch
 from twistedkv.server.auth.passwords import Passwords
+from twistedkv.server.core.readmemory import ReadMemory
 from twistedkv.server.metrics.metrics import Metrics
 from twistedkv.state.v2.errors import V2Error
 from twistedkv.state.v2.requests import ValueSet, apply_request
@@ -191,6 +192,7 @@ class InstantLog:
         return KeysEndpoint(
             access=access,
             cluster_id=0xABCDEF,
+            memory=ReadMemory(Clock()),
             node=self,
             proposer=self,
             reads=self,

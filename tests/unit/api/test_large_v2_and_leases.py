@@ -13,13 +13,16 @@ from tests.support.calls import RecordedCall
 from tests.support.httpfakes import PEER, RecordingOutlet
 from tests.support.membercase import started
 from tests.support.services import ME, ServingMember
+from twistedkv.api.services import lease
 from twistedkv.api.v2.interfaces import V2Request
 from twistedkv.errors import PermissionDeniedError
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.auth_pb2 import Permission
+from twistedkv.server.core import readmemory
 from twistedkv.server.lease.keys import LeaseKeys
 from twistedkv.server.tasks.background import peer_site
 from twistedkv.slices import SliceSize
+from twistedkv.state.v2.auth import ENABLED
 from twistedkv.storage.backend import Bucket
 
 TURN_S = 0.001
@@ -45,7 +48,7 @@ class SlicedCase(SynchronousTestCase):
         self.fail("it has not happened")
 
 
-class V2Tests(SlicedCase):
+class V2Case(SlicedCase):
     """A directory of twenty files."""
 
     def setUp(self) -> None:
@@ -69,6 +72,8 @@ class V2Tests(SlicedCase):
         (answer,) = outlet.answers
         return json.loads(answer.body or b"".join(answer.parts))
 
+
+class V2Tests(V2Case):
     def stored(self) -> int:
         """The number of the directory's records in the database, after a write."""
         self.successResultOf(self.member.member.state.database.flush())
@@ -124,6 +129,67 @@ class V2Tests(SlicedCase):
         self.assertEqual([each["role"] for each in self.body(listing)["roles"]], ["a", "b", "root"])
 
 
+class V2MemoryTests(V2Case):
+    """A client has not read one listing, and a second one waits for that memory."""
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.patch(readmemory, "SMALL_READS_BYTES", 1)
+        self.pool = self.member.member.requests.read_memory.small
+        self.unread = self.send("GET", "keys/d")
+        self.unread.unsent_bytes = 1000
+        self.body(self.unread)
+        self.waiting = self.send("GET", "keys/d?sorted=true")
+        self.member.clock.pump([TURN_S] * 50)
+        self.assertEqual((self.waiting.answers, self.tree._listings), ([], set()))
+
+    def resumed(self) -> Any:
+        self.unread.unsent_bytes = 0
+        return self.body(self.waiting)
+
+    def test_a_listing_shows_the_tree_of_its_turn(self) -> None:
+        self.body(self.send("PUT", "keys/d/00?value=new"))
+        self.assertEqual(self.resumed()["node"]["nodes"][0]["value"], "new")
+        self.assertIn((b"X-Etcd-Index", b"%d" % self.tree.index), self.waiting.answers[0].fields.pairs)
+
+    def test_the_directory_is_deleted_meanwhile(self) -> None:
+        self.body(self.send("DELETE", "keys/d?recursive=true"))
+        self.assertEqual(self.resumed()["errorCode"], 100)
+
+    def test_the_directory_becomes_a_file(self) -> None:
+        self.body(self.send("DELETE", "keys/d?recursive=true"))
+        self.body(self.send("PUT", "keys/d?value=file"))
+        self.assertEqual(self.resumed()["node"]["value"], "file")
+
+    def test_the_permission_is_lost_meanwhile(self) -> None:
+        self.tree.set(ENABLED, False, "true")
+        self.assertEqual(self.resumed()["errorCode"], 110)
+
+    def test_a_single_key_does_not_wait(self) -> None:
+        self.assertEqual(self.send("GET", "keys/d/00").answers[0].status, 200)
+
+    def test_the_client_leaves(self) -> None:
+        self.leave()
+        self.assertEqual(self.pool.waiting_bytes, 0)
+
+    def test_a_client_that_does_not_read_loses_its_listing(self) -> None:
+        self.member.clock.pump([readmemory.POLL_S * 1.001] * readmemory.PACE_POLLS)
+        self.assertTrue(self.unread.aborted)
+        self.assertEqual(len(self.body(self.waiting)["node"]["nodes"]), 20)
+
+    def test_a_listing_that_exceeds_its_estimate_waits_again(self) -> None:
+        """It stops as soon as it needs more than there is."""
+        self.leave()
+        self.tree.set("/1/d/last", False, "v" * 50_000)
+        self.unread.unsent_bytes = 100_000
+        self.member.clock.advance(readmemory.POLL_S * 1.001)
+        self.patch(readmemory, "SMALL_READS_BYTES", 20_000)
+        self.waiting = self.send("GET", "keys/d")
+        self.member.clock.pump([TURN_S] * 50)
+        self.assertEqual((self.waiting.answers, len(self.tree._listings)), ([], 1))
+        self.assertEqual(len(self.resumed()["node"]["nodes"]), 21)
+
+
 class LeaseTests(SlicedCase):
     """Lease 1 has a hundred keys in two ranges. The user ``all`` may use both, and ``most`` lacks one key."""
 
@@ -152,6 +218,21 @@ class LeaseTests(SlicedCase):
         call = self.member.call("LeaseKeepAlive", None, user)
         call.on_message(pb.LeaseKeepAliveRequest(ID=1).SerializeToString())
         return call
+
+    def test_lists_wait_for_memory(self) -> None:
+        """They show the state of their turn. A TTL without keys does not wait."""
+        self.patch(lease, "_TINY_BYTES", 0)
+        self.patch(readmemory, "SMALL_READS_BYTES", 1)
+        unread = self.member.call("LeaseLeases", None, "root")
+        self.patch(type(unread), "unsent_bytes", 1000)
+        self.answer(unread)
+        keys, leases = self.time_to_live(), self.member.call("LeaseLeases", None, "root")
+        self.answer(self.member.call("LeaseTimeToLive", pb.LeaseTimeToLiveRequest(ID=1), "root"))
+        self.member.clock.pump([TURN_S] * 200)
+        self.assertEqual((keys.done, leases.done), (False, False))
+        self.answer(self.member.call("LeaseRevoke", pb.LeaseRevokeRequest(ID=2), "root"))
+        type(unread).unsent_bytes = 0
+        self.assertEqual((len(self.answer(keys).keys), len(self.answer(leases).leases)), (100, 9))
 
     def test_keys_are_listed_as_of_one_moment(self) -> None:
         """A put waits only until they are copied."""

@@ -74,6 +74,7 @@ def key_methods(
         forward=LeaseForward(member, PrimaryLessor(member)),
         headers=headers,
         keys=LeaseKeys(member),
+        memory=requests.read_memory,
         new_id=requests.ids.next_lease,
         proposer=requests.proposer,
         quota=requests.quota,

@@ -10,7 +10,7 @@ from collections.abc import Callable, Coroutine, Iterable
 from dataclasses import dataclass
 from functools import partial
 from itertools import islice
-from typing import Any
+from typing import Any, Final
 
 from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
@@ -25,6 +25,7 @@ from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.protocols.rpc import Call, ServerMethod
 from twistedkv.server.core.leaseclock import LeaseClock
 from twistedkv.server.core.proposals import Proposer
+from twistedkv.server.core.readmemory import ReadMemory, Reservation
 from twistedkv.server.core.reads import ReadIndexQueue
 from twistedkv.server.lease.forward import LeaseForward
 from twistedkv.server.lease.keys import LeaseKeys
@@ -39,6 +40,12 @@ from twistedkv.turns import Slicer
 _GRANT, _REVOKE = b"\x42", b"\x4a"
 _GRANT_COST = 64  # etcd server/etcdserver/quota.go, leaseOverhead
 
+_LEASE_BYTES: Final = 150  # of memory for a lease while the list is sorted and encoded
+_KEY_BYTES: Final = 50  # of memory for a listed key, without its copies
+_KEY_COPIES: Final = 3  # a follower has it in the leader's answer, decoded, and in the response
+_SAMPLED_KEYS: Final = 32  # for the average length of the keys of a lease
+_TINY_BYTES: Final = 16 << 10  # a list that needs no more reserves no memory
+
 
 @dataclass(kw_only=True, eq=False)
 class LeaseService:
@@ -50,6 +57,7 @@ class LeaseService:
     headers: ResponseHeaders
     identify: Identify
     keys: LeaseKeys
+    memory: ReadMemory
     new_id: Callable[[], int]
     proposer: Proposer
     quota: Quota
@@ -62,8 +70,8 @@ class LeaseService:
             ServerMethod(LEASE_GRANT, self.grant),
             ServerMethod(LEASE_REVOKE, self.revoke),
             ServerMethod(LEASE_KEEP_ALIVE, self.keep_alive),
-            ServerMethod(LEASE_TIME_TO_LIVE, partial(_reply_in_parts, self._time_to_live)),
-            ServerMethod(LEASE_LEASES, partial(_reply_in_parts, self._leases)),
+            ServerMethod(LEASE_TIME_TO_LIVE, self.time_to_live),
+            ServerMethod(LEASE_LEASES, self.leases),
         ]
 
     def grant(self, call: Call) -> None:
@@ -92,6 +100,16 @@ class LeaseService:
         """Lease.LeaseKeepAlive. Responses are sent in the order of the requests."""
         _KeepAlive(self, call)
 
+    def time_to_live(self, call: Call) -> None:
+        """Lease.LeaseTimeToLive."""
+        request = pb.LeaseTimeToLiveRequest.FromString(call.message)
+        call.key_ranges = ()  # the keys are not known yet, and are checked after they were read
+        self._reply(call, partial(self._keys_bytes, request), partial(self._time_to_live, call, request))
+
+    def leases(self, call: Call) -> None:
+        """Lease.LeaseLeases."""
+        self._reply(call, lambda: len(self.applier.lessor) * _LEASE_BYTES, partial(self._leases, call))
+
     def has_many_to_check(self, caller: Caller, lease_id: int) -> bool:
         """Whether the permission to change a lease needs :meth:`check_many`, because it has more keys than a slice."""
         try:
@@ -112,10 +130,36 @@ class LeaseService:
             await self.reads.until_readable()
             await self.check_many(caller, lease_id)
 
-    async def _time_to_live(self, call: Call) -> list[bytes]:
+    def _reply(
+        self, call: Call, estimate: Callable[[], int], work: Callable[[], Coroutine[Any, Any, list[bytes]]]
+    ) -> None:
+        """Reply with the parts that ``work`` returns. Unless they are tiny, it first waits for their memory."""
+
+        async def answer() -> None:
+            call.reply_parts(await work())
+
+        def answer_in_turn(_: Reservation) -> Steps[None]:
+            yield Deferred.fromCoroutine(answer())
+
+        if estimate() <= _TINY_BYTES:
+            outcome = Deferred.fromCoroutine(answer())
+        else:
+            outcome = self.slicer.run(self.memory.run(call, estimate, answer_in_turn))
+        if not call.done:
+            call.on_cancel = outcome.cancel
+        answer_when(outcome, call, lambda _: None)
+
+    def _keys_bytes(self, request: pb.LeaseTimeToLiveRequest) -> int:
+        """Estimate the memory for the keys of a response, by those that this member knows."""
+        lessor = self.applier.lessor
+        if not request.keys or request.ID not in lessor:
+            return 0
+        keys = lessor.get(request.ID).keys
+        lengths = [len(key) for key in islice(keys, _SAMPLED_KEYS)]
+        return len(keys) * (_KEY_BYTES + _KEY_COPIES * sum(lengths) // max(len(lengths), 1))
+
+    async def _time_to_live(self, call: Call, request: pb.LeaseTimeToLiveRequest) -> list[bytes]:
         """For a lease that does not exist the TTL is -1. Listing the keys needs READ on all of them."""
-        request = pb.LeaseTimeToLiveRequest.FromString(call.message)
-        call.key_ranges = ()  # the keys are not known yet, and are checked after they were read
         try:
             found = await self.forward.time_to_live(request.ID, request.keys)
         except LeaseNotFoundError:
@@ -164,12 +208,6 @@ class LeaseService:
             check(key)
             if not count % self.slicer.size.items:
                 yield
-
-
-def _reply_in_parts(work: Callable[[Call], Coroutine[Any, Any, list[bytes]]], call: Call) -> None:
-    outcome = Deferred.fromCoroutine(work(call))
-    call.on_cancel = outcome.cancel
-    answer_when(outcome, call, call.reply_parts)
 
 
 class _KeepAlive:

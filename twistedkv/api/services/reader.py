@@ -74,7 +74,7 @@ class Reader:
         try:
             if reservation.turn is not None:
                 yield reservation.turn
-                yield from _grow(reservation, (yield from bytes_to_read(store, ranges)))
+                yield from reservation.grow((yield from bytes_to_read(store, ranges)))
             while True:
                 applied_index = self.applier.applied_index
                 self.check(call, ranges)
@@ -110,14 +110,8 @@ class _Queries:
 
     def ask(self, query: Query) -> Steps[Any]:
         self.asked_bytes += query.size_bytes
-        yield from _grow(self.reservation, self.asked_bytes)
+        yield from self.reservation.grow(self.asked_bytes)
         return (yield with_database(self.database, partial(self.database.ask_for_client, query)))
-
-
-def _grow(reservation: Reservation, size_bytes: int) -> Steps[None]:
-    reservation.pool.grow(reservation, size_bytes)
-    if reservation.turn is not None:
-        yield reservation.turn
 
 
 def _snapshot_after(backend: Backend, applied_index: int) -> int:

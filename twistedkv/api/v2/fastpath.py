@@ -47,7 +47,7 @@ class _Reads(NamedTuple):
         """See :class:`~twistedkv.protocols.http.Responder`."""
         if not self.keys.access.open_to_all():
             return self.others.serve(body, peer, outlet)
-        return self.keys.carry_out(self.params, self.permit, outlet.respond, outlet)
+        return self.keys.carry_out(self.params, self.permit, outlet.respond, peer, outlet)
 
 
 class _Sets(NamedTuple):

@@ -11,14 +11,13 @@ Sources: etcd 3.5 ``server/etcdserver/api/v2store/{event,node_extern,node}.go``,
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from itertools import groupby
 from typing import Any, Final
 
 import orjson
 
 from twistedkv.gocompat.jsontext import go_object, go_string, timestamp
-from twistedkv.slices import Steps
 from twistedkv.state.v2.errors import V2Error
 from twistedkv.state.v2.events import Action, NodeView, V2Event
 
@@ -44,17 +43,16 @@ def event_json(event: V2Event, now_ns: int) -> bytes:
     return go_object(members) + b"\n"
 
 
-def listing_json(slices: Iterable[list[tuple[int, NodeView]] | None], now_ns: int) -> Steps[list[bytes]]:
-    """Encode the result of reading a directory, in parts, with a newline at the end.
+def listing_json(slices: Iterable[list[tuple[int, NodeView]] | None], now_ns: int) -> Iterator[bytes]:
+    """Encode the result of reading a directory, with a newline at the end. Yields a part for each slice.
 
     Args:
         slices: see :meth:`twistedkv.state.v2.nodes.Listing.slices`.
     """
-    parts = [b'{"action":"get","node":']
+    pieces = [b'{"action":"get","node":']
     ends: list[bytes] = []  # what closes each open directory
     last_depth = 0
     for found in slices:
-        pieces = []
         for (depth, directory), run in groupby(found or (), _run_of):
             while len(ends) > depth:
                 pieces.append(ends.pop())
@@ -69,10 +67,9 @@ def listing_json(slices: Iterable[list[tuple[int, NodeView]] | None], now_ns: in
                 encoded, _, end = encoded.partition(_CHILDREN)
                 ends.append(end)
             pieces.append(encoded)
-        parts.append(b"".join(pieces))
-        yield
-    parts.append(b"".join(reversed(ends)) + b"}\n")
-    return parts
+        yield b"".join(pieces)
+        pieces = []
+    yield b"".join(reversed(ends)) + b"}\n"
 
 
 def without_value(action: Action) -> bytes:

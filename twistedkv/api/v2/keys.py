@@ -1,6 +1,7 @@
 """``/v2/keys``: reads, writes and watches keys.
 
-Reads are answered from this member's own tree; with ``quorum``, they are linearizable. Writes go through the Raft log.
+Reads are answered from this member's own tree; with ``quorum``, they are linearizable. A listing that is not tiny
+first waits for its memory; see :mod:`twistedkv.server.core.readmemory`. Writes go through the Raft log.
 A request with ``wait`` is a :class:`~twistedkv.api.v2.watch.KeyWatch`.
 
 Sources: etcd 3.5 ``server/etcdserver/api/v2http/client.go``, ``server/etcdserver/v2_server.go``; reference: the
@@ -29,14 +30,15 @@ from twistedkv.gocompat.forms import FormError, FormReader
 from twistedkv.pb.encode import prefixed
 from twistedkv.pb.etcdserver_pb2 import Request
 from twistedkv.protocols.http import Answer, Fields, Outlet, field_of, not_allowed, sized, sized_parts
+from twistedkv.protocols.rpc import Peer
 from twistedkv.protocols.status import for_client
 from twistedkv.raft.node import RaftNode
 from twistedkv.server.core.proposals import Proposer
+from twistedkv.server.core.readmemory import ReadMemory, Reservation
 from twistedkv.server.core.reads import ReadIndexQueue
-from twistedkv.slices import at_once
+from twistedkv.slices import Steps
 from twistedkv.state.v2.errors import V2Code, V2Error
 from twistedkv.state.v2.events import Action, V2Event
-from twistedkv.state.v2.nodes import Node
 from twistedkv.state.v2.requests import ValueSet
 from twistedkv.state.v2.tree import V2Store
 from twistedkv.turns import Slicer
@@ -62,6 +64,7 @@ class KeysEndpoint:
 
     access: V2AccessControl
     cluster_id: int
+    memory: ReadMemory
     node: RaftNode
     proposer: Proposer
     reads: ReadIndexQueue
@@ -88,25 +91,26 @@ class KeysEndpoint:
         try:
             params = parse(*request[:5])
             if self.access.open_to_all():
-                return self.carry_out(params, guest_permit(request.method, request.path), respond, outlet)
+                return self.carry_out(params, guest_permit(request.method, request.path), respond, request.peer, outlet)
             return self._check(params, request, respond, outlet)
         except Exception as error:
             self.fail(respond, error)
             return None
 
     def carry_out(
-        self, params: KeyRequest, permit: Permit, respond: Respond, outlet: Outlet
+        self, params: KeyRequest, permit: Permit, respond: Respond, peer: Peer, outlet: Outlet
     ) -> Callable[[], None] | None:
         """Answer a request that is allowed; see :meth:`serve`."""
         if params.method not in READS:
             write = _Write(self, respond, params.no_value, permit, self.store.index)
             self.proposer.propose_v2(self._proposal(params), write)
         elif params.quorum and params.method == "GET":
-            self.reads.when_readable(partial(self._read_later, params, permit, respond), partial(self.fail, respond))
+            read = partial(self._read_later, params, permit, respond, peer, outlet)
+            self.reads.when_readable(read, partial(self.fail, respond))
         elif params.wait:
             return self._watch(params, permit, respond, outlet)
         else:
-            return self._read(params, respond)
+            return self._read(params, permit, respond, peer, outlet)
         return None
 
     def set_value(self, change: ValueSet, fields: bytes, permit: Permit, respond: Respond) -> None:
@@ -153,7 +157,7 @@ class KeysEndpoint:
             nonlocal cancel
             if permit is None:
                 raise _unauthorized()
-            cancel = self.carry_out(params, permit, respond, outlet)
+            cancel = self.carry_out(params, permit, respond, request.peer, outlet)
 
         def failed(failure: Failure) -> None:
             if failure.value is not None and not failure.check(CancelledError):
@@ -167,13 +171,18 @@ class KeysEndpoint:
         checking.addCallback(proceed).addErrback(failed)
         return cancel if checking.called else disconnected
 
-    def _read(self, params: KeyRequest, respond: Respond) -> Callable[[], None] | None:
+    def _read(
+        self, params: KeyRequest, permit: Permit, respond: Respond, peer: Peer, outlet: Outlet
+    ) -> Callable[[], None] | None:
         store = self.store
         try:
             node = store.find(params.path, params.recursive)
-            if node.children:
-                return self._list(node, params, respond)
-            body = event_json(V2Event(Action.GET, node.view(), None, store.index), self._now_ns())
+            if not node.children:
+                body = event_json(V2Event(Action.GET, node.view(), None, store.index), self._now_ns())
+            elif few := node.list_if_tiny(params.sort, params.hidden, self.slicer.size):
+                body = b"".join(listing_json([few], self._now_ns()))
+            else:
+                return self._list(node.path, params, permit, respond, _ListingCall(peer, _encoded(params.path), outlet))
             answer = sized(200, self._fields(store.index), body)
         except Exception as error:
             self.fail(respond, error)
@@ -181,31 +190,48 @@ class KeysEndpoint:
             respond(answer)
         return None
 
-    def _read_later(self, params: KeyRequest, permit: Permit, respond: Respond) -> None:
+    def _read_later(self, params: KeyRequest, permit: Permit, respond: Respond, peer: Peer, outlet: Outlet) -> None:
         if self.access.is_still_valid(permit):
-            self._read(params, respond)  # a listing runs to its end, even if the client disconnects
+            self._read(params, permit, respond, peer, outlet)  # a listing runs to its end, even if the client leaves
         else:
             self.fail(respond, _unauthorized())
 
-    def _list(self, directory: Node, params: KeyRequest, respond: Respond) -> Callable[[], None] | None:
-        """Answer with a directory as it is now, although writes go on while it is encoded."""
-        fields, size = self._fields(self.store.index), self.slicer.size
-        few = directory.list_if_tiny(params.sort, params.hidden, size)
-        if few is not None:
-            respond(sized(200, fields, b"".join(at_once(listing_json([few], self._now_ns())))))
-            return None
-        listing = self.store.open_listing(directory)
+    def _list(
+        self, path: str, params: KeyRequest, permit: Permit, respond: Respond, call: _ListingCall
+    ) -> Callable[[], None] | None:
+        """Answer with a directory when there is memory for it."""
 
-        def ended(result: list[bytes] | Failure) -> None:
+        def estimate() -> int:
+            directory = self.store.node(path)
+            return 0 if directory is None else directory.listing_bytes(params.recursive, self.slicer.size)
+
+        def failed(failure: Failure) -> None:
+            if failure.value is not None and not failure.check(CancelledError):
+                self.fail(respond, failure.value)
+
+        send = partial(self._send_listing, path, params, permit, respond)
+        sending = self.slicer.run(self.memory.run(call, estimate, send)).addErrback(failed)
+        return None if sending.called else sending.cancel
+
+    def _send_listing(
+        self, path: str, params: KeyRequest, permit: Permit, respond: Respond, reservation: Reservation
+    ) -> Steps[None]:
+        """Send a directory as it is at the first step, although writes go on while it is encoded."""
+        if not self.access.is_still_valid(permit):
+            raise _unauthorized()
+        store, fields = self.store, self._fields(self.store.index)
+        listing = store.open_listing(store.node(path) or store.find(path, params.recursive))  # counts no second success
+        slices = listing.slices(params.recursive, params.sort, params.hidden, self.slicer.size)
+        parts, size_bytes = list[bytes](), 0
+        try:
+            for part in listing_json(slices, self._now_ns()):
+                parts.append(part)
+                size_bytes += len(part)
+                yield from reservation.grow(size_bytes)
+                yield
+        finally:
             listing.close()
-            if not isinstance(result, Failure):
-                respond(sized_parts(200, fields, result))
-            elif result.value is not None and not result.check(CancelledError):
-                self.fail(respond, result.value)
-
-        slices = listing.slices(params.recursive, params.sort, params.hidden, size)
-        encoding = self.slicer.run(listing_json(slices, self._now_ns())).addBoth(ended)
-        return None if encoding.called else encoding.cancel
+        respond(sized_parts(200, fields, parts))
 
     def _watch(self, params: KeyRequest, permit: Permit, respond: Respond, outlet: Outlet) -> Callable[[], None] | None:
         index = self.store.index
@@ -303,6 +329,23 @@ def _unauthorized() -> V2Error:
 
 def _encoded(text: str) -> bytes:
     return text.encode("utf-8", "surrogateescape")
+
+
+@dataclass(eq=False, slots=True)
+class _ListingCall:
+    """A request for a listing, as a :class:`~twistedkv.server.core.readmemory.ReadCall`."""
+
+    peer: Peer
+    message: bytes
+    outlet: Outlet
+    waits_for_client: bool = True
+
+    @property
+    def unsent_bytes(self) -> int:
+        return self.outlet.unsent_bytes
+
+    def abandon(self) -> None:
+        self.outlet.abort()
 
 
 class _Write(NamedTuple):

@@ -159,6 +159,7 @@ def v2_site(
     keys = KeysEndpoint(
         access=access,
         cluster_id=cluster.cluster_id,
+        memory=requests.read_memory,
         node=node,
         proposer=requests.proposer,
         reads=requests.reads,

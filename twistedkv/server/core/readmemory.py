@@ -17,16 +17,18 @@ from collections import OrderedDict
 from collections.abc import Callable, Hashable
 from dataclasses import dataclass, field
 from enum import Enum, auto
-from typing import Final, Generic, TypeVar
+from typing import Final, Generic, Protocol, TypeVar
 
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.logger import Logger
 
 from twistedkv.errors import Code, KVError, RPCError, StoppedError
-from twistedkv.protocols.rpc import Call
+from twistedkv.protocols.rpc import Call, Peer
+from twistedkv.slices import Steps
 
 K = TypeVar("K", bound=Hashable)
+T = TypeVar("T")
 
 SMALL_READ_BYTES = 1 << 20  # a read that needs more is large
 SMALL_READS_BYTES = 128 << 20  # for the small reads of a member that are running or unread
@@ -50,6 +52,24 @@ _CALL_BYTES: Final = 2_000  # memory of a call, without its request
 _REQUEST_COPIES: Final = 4  # a request is held as it came and decoded, which takes several times as much
 
 _log = Logger()
+
+
+class ReadCall(Protocol):
+    """What the limits need of a read: a :class:`~twistedkv.protocols.rpc.Call`, or a request that looks like one."""
+
+    peer: Peer
+    message: bytes
+
+    @property
+    def unsent_bytes(self) -> int:
+        """How much of the response the transport still holds."""
+
+    @property
+    def waits_for_client(self) -> bool:
+        """Whether :attr:`unsent_bytes` depends only on the client."""
+
+    def abandon(self) -> None:
+        """Discard what the client has not read."""
 
 
 class Ledger(Generic[K]):
@@ -104,7 +124,7 @@ class Reservation:
 
     pool: ReadPool
     connection: _Connection
-    call: Call
+    call: ReadCall
     wanted_bytes: int
     phase: _Phase = _Phase.WAITING
     turn: Deferred[None] | None = None
@@ -119,6 +139,12 @@ class Reservation:
         """What the read holds while it runs."""
         return self.request_bytes + self.wanted_bytes
 
+    def grow(self, size_bytes: int) -> Steps[None]:
+        """Wait until the running read may hold ``size_bytes`` in all."""
+        self.pool.grow(self, size_bytes)
+        if self.turn is not None:
+            yield self.turn
+
 
 @dataclass(eq=False, slots=True)
 class _Connection:
@@ -128,7 +154,7 @@ class _Connection:
     waiting: OrderedDict[Reservation, None] = field(default_factory=OrderedDict)
     waiting_bytes: int = 0
     running: int = 0
-    unread: dict[Call, Reservation] = field(default_factory=dict)
+    unread: dict[ReadCall, Reservation] = field(default_factory=dict)
     held: Ledger[Reservation] = field(default_factory=Ledger)  # by the running and the unread ones
     polls: int = 0  # since the pace of the client was last judged
     read_bytes: int = 0  # by the client, in that time
@@ -173,7 +199,7 @@ class ReadPool:
         """What running reads have reserved and what clients have not read, without the largest read."""
         return self._held.counted_bytes
 
-    def reserve(self, call: Call, size_bytes: int) -> Reservation:
+    def reserve(self, call: ReadCall, size_bytes: int) -> Reservation:
         """Ask for the memory of a read. The caller must wait for its ``turn``, and must call :meth:`release`."""
         key = id(call.peer)  # each connection has its own, but those of a Unix socket are equal
         connection = self._connections.get(key)
@@ -396,10 +422,26 @@ class ReadMemory:
         self.large = ReadPool(clock, lambda: LARGE_READS_BYTES)
         self.views = Ledger[Call]()
 
-    def reserve(self, call: Call, size_bytes: int) -> Reservation:
+    def reserve(self, call: ReadCall, size_bytes: int) -> Reservation:
         """See :meth:`ReadPool.reserve`."""
         pool = self.small if size_bytes <= SMALL_READ_BYTES else self.large
         return pool.reserve(call, size_bytes)
+
+    def run(self, call: ReadCall, estimate: Callable[[], int], read: Callable[[Reservation], Steps[T]]) -> Steps[T]:
+        """Run a read when it has its turn.
+
+        Args:
+            estimate: returns the bytes that the read would need now.
+            read: returns its steps. The last one should send the response, so that it counts as unread.
+        """
+        reservation = self.reserve(call, estimate())
+        try:
+            if reservation.turn is not None:
+                yield reservation.turn
+                yield from reservation.grow(estimate())
+            return (yield from read(reservation))
+        finally:
+            reservation.pool.release(reservation)
 
     def stop(self) -> None:
         """Cancel the timers, and fail the reads that wait."""

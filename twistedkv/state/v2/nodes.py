@@ -8,12 +8,14 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
+from itertools import islice
 from typing import Final, NamedTuple
 
 from twistedkv.slices import SliceSize, drained, sort_in_slices
 from twistedkv.state.v2.events import NodeView
 
 _TINY: Final = 32  # a directory that needs no more than this fraction of a slice is listed at once
+_NODE_BYTES: Final = 80  # of a listed node, without its path and value
 
 
 @dataclass(slots=True, eq=False)
@@ -51,6 +53,18 @@ class Node:
             if hidden or not node.is_hidden:
                 found.append((1, node.view()))
         return found
+
+    def listing_bytes(self, recursive: bool, size: SliceSize) -> int:
+        """Estimate the size of a listing by one slice of its nodes. It is too low if the others have much more."""
+        sample = [self]
+        known = 1  # the nodes that the directories of the sample have, and this one
+        sample_bytes = 0
+        for node in sample:  # which grows meanwhile
+            sample_bytes += _NODE_BYTES + len(node.path) + len(node.value)
+            if node.children and (recursive or node is self):
+                known += len(node.children)
+                sample += islice(node.children.values(), size.items - len(sample))
+        return sample_bytes * known // len(sample)
 
 
 class _Preserved(NamedTuple):

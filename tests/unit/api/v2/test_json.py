@@ -10,7 +10,6 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from twistedkv.api.v2.json import error_json, event_json, listing_json, without_value
 from twistedkv.gocompat.jsontext import go_string, timestamp
-from twistedkv.slices import at_once
 from twistedkv.state.v2.errors import V2Code, V2Error
 from twistedkv.state.v2.events import Action, NodeView, V2Event
 
@@ -37,7 +36,7 @@ def listed(top: NodeView, now_ns: int) -> bytes:
         depth, view = stack.pop()
         slices.append([(depth, view)])
         stack += ((depth + 1, child) for child in reversed(view.nodes))
-    return b"".join(at_once(listing_json(slices, now_ns)))
+    return b"".join(listing_json(slices, now_ns))
 
 
 class EventTests(SynchronousTestCase):
