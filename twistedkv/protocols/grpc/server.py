@@ -31,6 +31,10 @@ from twistedkv.protocols.status import DEADLINE_EXCEEDED_TEXT, LogFailure, statu
 _REQUESTS: Final = 256  # parsed requests cached per connection
 _REQUEST_BYTES: Final = 2048  # requests with longer headers are not cached
 _BATCHED_BYTES: Final = 1024  # messages of this average size are joined, however many they are
+_ALWAYS_SENT_BYTES: Final = 4096  # a response up to this size is sent even to a client with too much unread
+_RESPONSE_DROPPED: Final = (
+    "the request was carried out, but this connection has too many unread responses for its result"
+)
 
 _WHOLE_PACK: Final = WHOLE.pack
 _WHOLE_UNPACK: Final = WHOLE.unpack_from
@@ -105,9 +109,14 @@ class GrpcCall(Call, Stream):
             self.reply_parts((message,))
 
     def reply_parts(self, parts: Sequence[bytes]) -> None:
-        if not self.done:
-            self._send_message(parts)
-            self._finish(0, "")
+        if self.done:
+            return
+        # Many writes may have been admitted before the first one was answered, and they cannot wait for the client.
+        if self.connection.has_too_much_unread and sum(map(len, parts)) > _ALWAYS_SENT_BYTES:
+            self._finish(int(Code.RESOURCE_EXHAUSTED), _RESPONSE_DROPPED)
+            return
+        self._send_message(parts)
+        self._finish(0, "")
 
     def fail(self, error: BaseException) -> None:
         if not self.done:

@@ -15,6 +15,7 @@ from tests.support.grpcpeers import (
     framed,
     put_bytes,
 )
+from twistedkv.errors import Code
 from twistedkv.protocols.http2 import frames
 from twistedkv.protocols.http2.frames import ErrorCode
 from twistedkv.protocols.http2.keepalive import Keepalive
@@ -154,6 +155,22 @@ class LimitTests(SynchronousTestCase):
         client.send(LATER, b"")
         client.pump()
         self.check_calm(client)
+
+    def test_answers_to_requests_that_were_admitted_together(self) -> None:
+        """Beyond the limit, a large response is replaced by an error, and a small one is still sent."""
+        client = H2Client(Limits(unsent_bytes=100_000))
+        client.auto_ack = False
+        streams = [client.send(LATER, b"") for _ in range(30)]
+        client.pump()
+        *large, small = client.service.calls
+        for call in large:
+            call.reply(bytes(200_000))
+        small.reply(b"small")
+        client.pump()
+        self.assertLess(client.server.flow.unsent_bytes, (LARGE_RESPONSES + 2) * 200_000)
+        self.assertEqual(client.answers[streams[-2]].status[0], Code.RESOURCE_EXHAUSTED)
+        self.assertIn(streams[-1], client.server.streams)  # it waits for the client's credit
+        self.assertFalse(client.server.closing)
 
     def test_unread_acks(self) -> None:
         """A client that does not read may not cause unlimited output outside of flow control."""
