@@ -25,10 +25,11 @@ from twistedkv.pb.raft_pb2 import ConfChange, ConfChangeRemoveNode
 from twistedkv.server.backup import backlog, shipping
 from twistedkv.server.backup.archive import Archive
 from twistedkv.server.backup.automatic import AutoBackup
+from twistedkv.server.backup.names import Piece, Taken, folder_of
 from twistedkv.server.backup.place import BackupError
 from twistedkv.server.backup.replay import restore_moment
 from twistedkv.server.backup.shipping import Shipper
-from twistedkv.server.backup.spans import Target, spans_of
+from twistedkv.server.backup.spans import Target, choose, spans_of
 from twistedkv.server.ids import META_CLUSTER
 from twistedkv.server.snapshot.load import load_state
 from twistedkv.state.cluster.levels import level_entry
@@ -438,6 +439,15 @@ class MemoryPlaceTests(WiredCase):
         backend = MemoryBackend()
         restored = restore_moment(self.archive, Target(last=index), backend, self.alone.member.config)
         self.assertEqual((restored.moment.last, state_in(backend)), (index, self.states[index]))
+
+    def test_a_series_that_ends_before_it_began(self) -> None:
+        """After the clock was set back, the newest moment is still that of the last snapshot."""
+        archive, series = Archive(MemoryPlace(), None), "a" * 16
+        for time_s, last in ((2000, 5), (1000, 6)):
+            archive.add(Taken(time_s, time_s, revision=last, last=last, member_id=1, cluster_id=1, series=series), [])
+        piece = Piece(last=6, first=6, revision=6, time_ms=1000_000, checksum=0, member=1)
+        archive.write(folder_of(series) + piece.name, [])
+        self.assertEqual(choose(archive, Target()).snapshot.moment.last, 6)
 
     def test_a_burst(self) -> None:
         """More than the limit between two checks leaves no gap, as long as the place keeps up."""
