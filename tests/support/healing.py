@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import nullcontext
+from dataclasses import replace
 from pathlib import Path
 from random import Random
 from typing import Any
@@ -23,15 +24,17 @@ from twistedkv.app.service import MemberService
 from twistedkv.config.load import load_config
 from twistedkv.config.options import Config
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
+from twistedkv.pb.raft_pb2 import ConfChange, ConfChangeAddLearnerNode
 from twistedkv.pb.rpc_pb2 import PutRequest
 from twistedkv.protocols.sockets.writebatch import WriteBatch
-from twistedkv.raft.messages import Message, Role
+from twistedkv.raft.messages import HardState, Message, Role
 from twistedkv.server.auth.tokens import open_tokens
 from twistedkv.server.bootstrap.firststart import create_wal
-from twistedkv.server.bootstrap.founding import new_cluster
+from twistedkv.server.bootstrap.founding import Founding, new_cluster
 from twistedkv.server.member import Member
 from twistedkv.server.metrics.metrics import Metrics
 from twistedkv.server.parts import Host
+from twistedkv.state.cluster.members import MemberInfo
 from twistedkv.storage.backend import Backend, BackendError
 from twistedkv.storage.contract import EVERYTHING
 from twistedkv.storage.memory import MemoryBackend
@@ -207,7 +210,7 @@ class HealingCase(SynchronousTestCase):
         self.logged: list[str] = []
         globalLogPublisher.addObserver(self._observe)
         self.addCleanup(globalLogPublisher.removeObserver, self._observe)
-        network = Network(self.reactor)
+        self._network = Network(self.reactor)
         urls = {f"m{number}": f"http://127.0.0.1:{number}" for number in range(1, size + 1)}
         self.machines = []
         for name, url in urls.items():
@@ -221,16 +224,30 @@ class HealingCase(SynchronousTestCase):
                 "unsafe-no-fsync": "true",
             }
             config = load_config({**own, **options}, {})
-            machine = Machine(network, config, in_memory=in_memory)
-            config.data_dir.mkdir(mode=0o700)
-            create_wal(machine.wal_directory(config, None), new_cluster(config.initial_cluster, name, "token"))
-            machine.service.startService()
-            self.addCleanup(self.stop, machine)
-            self.machines.append(machine)
+            self._start(config, new_cluster(config.initial_cluster, name, "token"), in_memory=in_memory)
         self.values: list[bytes] = []
         self.put(12)
         self.assert_whole()
         return self.machines
+
+    def add_learner(self) -> Machine:
+        """Add a learner with the leader's options, and wait until it has all values."""
+        leader, info = self.leader(), MemberInfo(9, ("http://127.0.0.1:9",), is_learner=True)
+        change = ConfChange(type=ConfChangeAddLearnerNode, node_id=info.id, context=info.to_json())
+        leader.member.wal.node.propose_conf_change(change)
+        cluster_id = new_cluster(leader.config.initial_cluster, leader.config.name, "token").cluster_id
+        config = replace(leader.config, name="learner", data_dir=Path(self.mktemp()))
+        self._start(config, Founding(info.id, cluster_id, (), HardState(), {}), in_memory=True)
+        self.assert_whole()
+        return self.machines[-1]
+
+    def _start(self, config: Config, founding: Founding, *, in_memory: bool) -> None:
+        machine = Machine(self._network, config, in_memory=in_memory)
+        config.data_dir.mkdir(mode=0o700)
+        create_wal(machine.wal_directory(config, None), founding)
+        machine.service.startService()
+        self.addCleanup(self.stop, machine)
+        self.machines.append(machine)
 
     def _observe(self, event: dict[str, Any]) -> None:
         self.logged.append(formatEvent(event))

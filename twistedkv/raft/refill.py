@@ -96,10 +96,11 @@ class Refill(RaftNode):
     @property
     def has_leader(self) -> bool:
         """Whether another member has led recently."""
-        return self._leader_heard_at is not None and not self._is_leaderless
+        return self._leader_heard_at is not None and not self.is_leaderless
 
     @property
-    def _is_leaderless(self) -> bool:
+    def is_leaderless(self) -> bool:
+        """Whether the others have had the time to elect a leader, and none was heard."""
         silent_ticks = self._ticks - (self._leader_heard_at or 0)
         return silent_ticks >= LEADERLESS_TIMEOUTS * self.config.election_ticks
 
@@ -196,7 +197,7 @@ class Refill(RaftNode):
 
     def _maybe_lend(self, request: Message) -> None:
         """Begin to lend the log if the sender of a vote request lacks entries, and all of them are in this log."""
-        if self.mode is Mode.LENDING or not self._is_leaderless:
+        if self.mode is Mode.LENDING or not self.is_leaderless:
             return
         is_behind = not self.log.is_up_to_date(request.index, request.log_term)
         if is_behind and request.index >= self.log.compacted and self._knows_configuration():

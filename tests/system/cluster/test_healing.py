@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from contextlib import closing
+from pathlib import Path
 
 from tests.support.clustercase import ClusterCase
+from tests.support.encryption import OLD, write_keys
 from tests.support.flips import flip_text
 from tests.support.servers.cluster import until
 from tests.support.servers.lifecycle import LifecycleCase
@@ -85,6 +87,32 @@ class ClusterTests(ClusterCase):
     def test_entries(self) -> None:
         """A leader that has all entries sends those. It needs the vote of the damaged member to lead."""
         self.assertIn("received the beginning of the log", self.heal(2))
+
+    def heal_from_replica(self, *options: str) -> None:
+        """Delete the database of the only voter. The replica lacks the last write, which is in the voter's log."""
+        cluster = self.quick_cluster(1, "--snapshot-count=30", *options)
+        cluster.start()
+        voter, replica = cluster.members[0], cluster.join_replica()
+        client = self.client(voter)
+        for number in range(40):
+            client.call(PutRequest(key=b"key/%d" % number, value=b"value/%d" % number))
+        cluster.wait_until_equal()
+        replica.stop()
+        client.call(PutRequest(key=b"last", value=b"write"))
+        voter.stop()
+        (voter.directory / "data" / "twistedkv.db").unlink()
+        replica.spawn()
+        voter.start()
+        self.assertIn("received a snapshot", voter.log_since())
+        voter.restart()
+        cluster.wait_until_equal()
+        self.assertEqual(self.ask(voter, RangeRequest(key=b"a", range_end=b"z")).message.count, 41)
+
+    def test_only_voter(self) -> None:
+        self.heal_from_replica()
+
+    def test_only_voter_with_encryption(self) -> None:
+        self.heal_from_replica(write_keys(Path(self.mktemp()).absolute(), OLD))
 
     def test_deleted_while_running(self) -> None:
         """The files of a majority are deleted at once, and so are those of a learner and of a replica."""

@@ -27,12 +27,21 @@ _log = Logger()
 
 def has_other_voters(wal: Recovered) -> bool:
     """Whether the cluster has another member that can lead, at the end of the log."""
+    return bool(_last_configuration(wal).all_voters - {Metadata.FromString(wal.metadata).NodeID})
+
+
+def other_learners(wal: Recovered) -> frozenset[int]:
+    """The learners and replicas at the end of the log, except this member."""
+    return _last_configuration(wal).learners - {Metadata.FromString(wal.metadata).NodeID}
+
+
+def _last_configuration(wal: Recovered) -> Configuration:
     configuration = Configuration.of(wal.snapshot.conf_state)
     for entry in wal.entries:
         if entry.type is not EntryType.NORMAL:
             with suppress(confchange.ConfChangeError, ValueError):  # the cluster has ignored it, too
                 configuration = configuration.changed(confchange.as_v2(confchange.decode(entry)))
-    return bool(configuration.all_voters - {Metadata.FromString(wal.metadata).NodeID})
+    return configuration
 
 
 async def how_to_restore(config: Config, platform: Platform, keyring: Keyring | None, wal: Recovered) -> str:

@@ -6,16 +6,19 @@ from dataclasses import dataclass, replace
 
 from twisted.internet.defer import Deferred, succeed
 from twisted.internet.task import LoopingCall, deferLater
+from twisted.logger import Logger
 from twisted.python.failure import Failure
 
+from twistedkv.app.healing.advice import has_other_voters, other_learners
 from twistedkv.app.healing.replacement import ReceivedEntries, ReceivedSnapshot, Replacement
 from twistedkv.app.platform import Platform
 from twistedkv.config.options import Config
 from twistedkv.errors import RemovedError
 from twistedkv.pb.etcdserver_pb2 import Metadata
 from twistedkv.protocols.tls.layer import ClientContext, ServerContext
+from twistedkv.raft import sharing
 from twistedkv.raft.log import RaftLog
-from twistedkv.raft.messages import Message, Ready, Snapshot
+from twistedkv.raft.messages import Message, Ready, Snapshot, SnapshotMeta
 from twistedkv.raft.refill import Refill
 from twistedkv.server.metrics.metrics import Metrics
 from twistedkv.server.persistence.worker import StorageWorker
@@ -24,6 +27,8 @@ from twistedkv.server.snapshot.receiver import IncomingSnapshots, Receiving
 from twistedkv.storage.wal.base import DurableWAL
 from twistedkv.storage.wal.format import Recovered
 from twistedkv.waiting.deferreds import DeferredGroup, first_of
+
+_log = Logger()
 
 
 @dataclass(kw_only=True, eq=False)
@@ -70,8 +75,10 @@ class Fetcher:
             RaftLog(recovered.entries, recovered.snapshot.index, recovered.snapshot.term),
             recovered.hard_state._replace(commit=commit),
             recovered.snapshot.conf_state,
-            is_connected=lambda member_id: self._peers.active_since(member_id) is not None,
+            is_connected=self._is_connected,
         )
+        self._search = sharing.LearnerSearch(self._node, other_learners(recovered), self._is_connected)
+        self._is_only_voter = not has_other_voters(recovered)
         self._incoming = IncomingSnapshots(
             self.config.data_dir, self.worker, examine_snapshot, Metrics(), self.is_encrypted
         )
@@ -87,6 +94,11 @@ class Fetcher:
     def has_leader(self) -> bool:
         """Whether a member with the data is in contact."""
         return self._node.has_leader
+
+    @property
+    def promises(self) -> int:
+        """How often a learner has said that it is sending the data."""
+        return self._search.promises
 
     def start(self) -> None:
         """Open the peer port."""
@@ -127,7 +139,9 @@ class Fetcher:
         if self._is_stopped or self._outcome is not None:
             return  # an answer would make the leader send the data again
         if message.snapshot is not None:
-            self._take_snapshot(message.snapshot)
+            self._take_snapshot(message, message.snapshot)
+            return
+        if self._search.takes(message):
             return
         self._node.step(message)
         self._wake()
@@ -157,14 +171,30 @@ class Fetcher:
 
     # --- the Raft loop ---------------------------------------------------------------------------------
 
-    def _take_snapshot(self, snapshot: Snapshot) -> None:
+    def _is_connected(self, member_id: int) -> bool:
+        return self._peers.active_since(member_id) is not None
+
+    def _take_snapshot(self, message: Message, snapshot: Snapshot) -> None:
         path = self._incoming.take(snapshot.meta.index)
         if path is None:
             return
-        if self._node.accepts_snapshot(snapshot.meta.index):
+        if self._accepts(message, snapshot.meta):
             self._finish(ReceivedSnapshot(path, snapshot))
         else:
             self._incoming.delete(path)
+
+    def _accepts(self, message: Message, state: SnapshotMeta) -> bool:
+        if not sharing.is_state(message):
+            return self._node.accepts_snapshot(state.index)
+        if self._search.accepts(message.sender, state):
+            return True
+        _log.warn(
+            "healing: refusing the data of {member:x}, because this member's log has no entry {index} of term {term}",
+            member=message.sender,
+            index=state.index,
+            term=state.term,
+        )
+        return False
 
     def _finish(self, outcome: Replacement | Failure) -> None:
         if self._outcome is None or isinstance(outcome, Failure):
@@ -176,6 +206,8 @@ class Fetcher:
             self._waiting.fire(None)
             return
         self._node.tick()
+        if self._is_only_voter or self._node.is_leaderless:
+            self._search.tick()
         self._wake()
 
     def _wake(self) -> None:

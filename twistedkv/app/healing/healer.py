@@ -1,8 +1,9 @@
 """Loads a member's own database, and heals it first if it is damaged or lost.
 
 1. One failed read proves nothing. The whole database is examined, several times, before the damage is believed.
-2. The data comes from the member's own log, from the leader, or from a file that an earlier healing has set aside.
-   While the member waits for it, the database stays in place and is examined again and again.
+2. The data comes from the member's own log, from the leader, from a learner if there is no leader, or from a file that
+   an earlier healing has set aside. While the member waits for it, the database stays in place and is examined again
+   and again.
 3. When all the data is here, and a last examination agrees, the database is replaced. The new one is examined, too.
 
 As soon as an examination finds the database sound, the member runs with it.
@@ -10,7 +11,7 @@ As soon as an examination finds the database sound, the member runs with it.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import AbstractContextManager, nullcontext, suppress
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
@@ -21,7 +22,7 @@ from twisted.logger import Logger
 
 from twistedkv.app.data import checks
 from twistedkv.app.healing import state
-from twistedkv.app.healing.advice import has_other_voters, how_to_restore
+from twistedkv.app.healing.advice import has_other_voters, how_to_restore, other_learners
 from twistedkv.app.healing.examination import REFUSALS, Examiner, Finding, Verdict, without_advice
 from twistedkv.app.healing.fetching import Fetcher
 from twistedkv.app.healing.note import delete_note, read_note, write_note
@@ -56,6 +57,7 @@ MAX_RETRY_S = 60.0  # after a replacement has failed; the pause doubles up to th
 # running stops if nobody has its data.
 PATIENCE_S = 600.0
 START_PATIENCE_S = 3.0  # a member that has just been started stops sooner, because somebody waits for the outcome
+LEARNER_PATIENCE_S = 10.0  # but a learner gets this long to connect, and to repeat its promise of the data
 DISTRUST_S = 30.0  # for how long a member with a recurring error looks for a leader, before it serves again
 ADVICE_AFTER_S = 10.0  # without a leader
 ADVICE_EVERY_S = 60.0
@@ -247,17 +249,19 @@ class Healer:
         if self._has_whole_log:
             await self._replace(OwnLog())
         elif self._can_fetch:
-            await self._fetch_and_replace()
+            await self._fetch_and_replace("the leader", self._wait_for_leader)
+        elif other_learners(self.recovered) and not self.config.force_new_cluster:
+            await self._fetch_and_replace("a learner", self._wait_as_only_voter)
         else:
-            await self._wait_alone()
+            await self._wait_as_only_voter(None)
 
-    async def _fetch_and_replace(self) -> None:
-        _log.warn("healing: the log does not reach back far enough; waiting for the data from the leader")
+    async def _fetch_and_replace(self, source: str, wait: Callable[[Fetcher], Awaitable[Replacement | None]]) -> None:
+        _log.warn("healing: the log does not reach back far enough; waiting for the data from {source}", source=source)
         fetcher = self.new_fetcher(self.recovered)
         try:
             try:
                 fetcher.start()
-                replacement = await self._wait_for_leader(fetcher)
+                replacement = await wait(fetcher)
             finally:
                 await fetcher.stop()
                 self.recovered = fetcher.recovered
@@ -291,14 +295,23 @@ class Healer:
                     advice=await self._advice(),
                 )
 
-    async def _wait_alone(self) -> None:
-        """Nobody else has the data, so only an end of the error helps, or a file that was set aside."""
+    async def _wait_as_only_voter(self, fetcher: Fetcher | None) -> Replacement | None:
+        """A learner's data; None after an end of the error, or with a file that was set aside.
+
+        Args:
+            fetcher: None if there is no learner to ask.
+        """
         was_running = self.healing.was_running
         end_s = self._now_s() + (PATIENCE_S if was_running else START_PATIENCE_S)
+        promises = None
         while True:
             await self._put_back_sound_copy()
             if self._finding.loaded is not None:
-                return
+                return None
+            if fetcher is not None and fetcher.promises != promises:
+                promises = fetcher.promises
+                end_s = max(end_s, self._now_s() + LEARNER_PATIENCE_S)
+                self._advice_due_s = max(self._advice_due_s, self._now_s() + ADVICE_AFTER_S)
             problem = f"{self._finding.reason}; neither its log nor another member has all the data"
             if self._is_proven and self._now_s() >= end_s:
                 advice = await self._advice()
@@ -307,10 +320,13 @@ class Healer:
             if (was_running or not self._is_proven) and self._is_advice_due():
                 message = "healing: {problem}. Nothing was deleted. Unless the error passes, {advice}"
                 _log.error(message, problem=problem, advice=await self._advice())
-            await self._pause(self._waiting_pause_s)
+            if fetcher is None:
+                await self._pause(self._waiting_pause_s)
+            elif (replacement := await fetcher.wait(self._waiting_pause_s)) is not None:
+                return replacement
             await self._examine()
             if self._finding.loaded is not None:
-                return
+                return None
 
     def _is_advice_due(self) -> bool:
         if self._now_s() < self._advice_due_s:

@@ -49,7 +49,7 @@ class OwnLog:
 
 @dataclass(frozen=True, slots=True)
 class ReceivedSnapshot:
-    """A leader's snapshot. The start adapts the log to it, as after any installation."""
+    """Another member's snapshot. The start adapts the log to it, as after any installation."""
 
     path: Path
     snapshot: Snapshot

@@ -17,7 +17,7 @@ from twisted.python.failure import Failure
 from twistedkv.errors import KVError, RemovedError
 from twistedkv.pb.raft_pb2 import ConfChange, ConfChangeV2
 from twistedkv.protocols.peer.interfaces import Transport
-from twistedkv.raft import confchange
+from twistedkv.raft import confchange, sharing
 from twistedkv.raft.messages import Entry, Message, MessageType
 from twistedkv.raft.node import RaftNode
 from twistedkv.server.core.forwarded import ForwardedProposals
@@ -46,6 +46,7 @@ class Replication:
 
     def __post_init__(self) -> None:
         self.committed = self.applier.membership.copy()
+        self._recently_served: set[int] = set()  # voters that have asked this learner for its state
 
     def connect(
         self, peers: Transport, forwarded: ForwardedProposals, release: ReportedRelease, outgoing: OutgoingSnapshots
@@ -131,7 +132,9 @@ class Replication:
         try:
             if message.type is MessageType.PROPOSE:
                 self.forwarded.add(message)
-            else:
+            elif sharing.is_request(message):
+                self._share_state(message)
+            elif not sharing.is_state(message):  # too late for a healing; the drive loop deletes its file
                 self.node.step(message)
         except Exception:
             self.life.halt(Failure())
@@ -166,6 +169,14 @@ class Replication:
 
     def version_json(self) -> bytes:
         return versions_json(self._release.server, self._release.cluster, self.committed.max_learners)
+
+    def _share_state(self, request: Message) -> None:
+        voter = request.sender
+        snapshot = sharing.answer(self.node, request, self.applier.applied_index)
+        if snapshot is not None and voter not in self._recently_served and self._peers.version(voter) is not None:
+            self._recently_served.add(voter)
+            self.life.later(SNAPSHOT_RETRY_S, self._recently_served.discard, voter)
+            self._outgoing.send(snapshot)
 
     def _set_peer(self, member_id: int, urls: Sequence[str]) -> None:
         if member_id == self.me:

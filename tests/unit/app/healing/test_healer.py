@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import shutil
+from dataclasses import replace
 from pathlib import Path
 
 from tests.support.encryption import OLD, write_keys
@@ -13,6 +14,9 @@ from tests.support.station import HeldWorker
 from tests.support.workers import InlineWorker
 from twistedkv.app.healing import healer, state
 from twistedkv.app.healing.note import NOTE_NAME
+from twistedkv.raft import sharing
+from twistedkv.raft.messages import Message, MessageType, Snapshot, SnapshotMeta
+from twistedkv.server.snapshot.sender import SNAPSHOT_RETRY_S, OutgoingSnapshots
 from twistedkv.storage.backend import BackendError, DamagedError, DatabaseUnavailableError, UnreadableError
 from twistedkv.storage.memory import MemoryBackend
 from twistedkv.storage.wal.files import WAL
@@ -202,6 +206,57 @@ class DamageTests(HealingCase):
         machine.memory, machine.read_error = other.memory, MALFORMED
         machine.service.startService()
         self.assertIn("belongs to member", str(self.successResultOf(machine.service.when_failed())))
+
+
+class LearnerTests(HealingCase):
+    def damage_voters(self, count: int) -> tuple[Machine, Machine]:
+        """Returns one of the voters, and the learner."""
+        voters = list(self.cluster(count, SHORT_LOG))
+        learner = self.add_learner()
+        self.put(12)
+        self.assert_whole()
+        for voter in voters:
+            voter.fail_reads(MALFORMED, is_passing=False)
+        self.until(lambda: not any(voter.is_running for voter in voters))
+        return voters[0], learner
+
+    def test_all_voters(self) -> None:
+        for count in (1, 3):
+            with self.subTest(voters=count):
+                self.damage_voters(count)
+                self.assert_whole()
+                self.put(1)
+                self.assert_whole()
+
+    def test_learner_that_ignores_the_request(self) -> None:
+        self.patch(sharing, "is_request", lambda message: False)
+        voter, learner = self.damage_voters(1)
+        failed = voter.service.when_failed()
+        self.run_for(healer.PATIENCE_S + 10, step_s=2)
+        self.assertIn("tkv snapshot restore", str(self.successResultOf(failed)))
+        self.assertEqual((voter.replacements, learner.is_running), (0, True))
+
+    def test_slow_learner(self) -> None:
+        """A voter that has just been started waits for a promised state, and the learner limits its attempts."""
+        voter, _ = self.damage_voters(1)
+        self.stop(voter)
+        attempts: list[object] = []
+        patch = self.patch(OutgoingSnapshots, "send", lambda _, message: attempts.append(message))
+        voter.service.startService()
+        self.run_for(3 * SNAPSHOT_RETRY_S)
+        self.assertEqual(len(attempts), 3)
+        patch.restore()
+        self.assert_whole()
+
+    def test_late_state(self) -> None:
+        """A member that runs again does not take the sender for its leader."""
+        self.cluster(1, SHORT_LOG)
+        learner, voter = self.add_learner(), self.leader()
+        node = voter.member.wal.node
+        state = Snapshot(SnapshotMeta(node.commit, node.term, node.configuration.state))
+        message = Message(MessageType.SNAPSHOT, node.config.id, learner.member.cluster.member_id, node.term + 1)
+        voter.member.cluster.replication.received(replace(message, snapshot=state, context=sharing.STATE))
+        self.assertTrue(voter.leads)
 
 
 class RemoteLogTests(HealingCase):

@@ -1,0 +1,71 @@
+"""A voter without its state asks the learners for theirs."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from random import Random
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from twistedkv.raft import sharing
+from twistedkv.raft.config import RaftConfig
+from twistedkv.raft.log import RaftLog
+from twistedkv.raft.messages import ConfState, Entry, HardState, Message, SnapshotMeta
+from twistedkv.raft.node import RaftNode
+
+MEMBERS = ConfState(voters=(1,), learners=(2, 3, 4))
+
+
+def node_of(me: int, members: ConfState = MEMBERS) -> RaftNode:
+    """A member whose log has the entries 3 and 4, of which it knows neither to be committed."""
+    log = RaftLog([Entry(1, 3, b""), Entry(2, 4, b"")], 2, 1)
+    return RaftNode(RaftConfig(id=me, random=Random(me)), log, HardState(2, 1, 2), members, applied=2)
+
+
+class SharingTests(SynchronousTestCase):
+    def setUp(self) -> None:
+        self.voter = node_of(1)
+        self.search = sharing.LearnerSearch(self.voter, MEMBERS.learners, lambda learner: learner != 4)
+
+    def ask(self) -> Message:
+        for _ in range(sharing.ASK_EVERY_TICKS):
+            self.search.tick()
+        _, (request,), _ = self.voter.outbox.take()
+        return request
+
+    def test_in_turn(self) -> None:
+        """Connected learners are asked in turn, until one promises its state."""
+        self.assertEqual([self.ask().to for _ in range(3)], [3, 2, 3])
+        request = self.ask()
+        learner = node_of(request.to)
+        self.assertTrue(sharing.is_state(sharing.answer(learner, request, applied=2)))
+        self.assertTrue(self.search.takes(*learner.outbox.responses))
+        self.assertEqual((self.search.promises, self.ask().to), (1, request.to))
+
+    def test_only_what_the_log_continues(self) -> None:
+        cases = {(1, 1): False, (2, 1): True, (3, 1): True, (3, 2): False, (4, 2): True, (5, 2): False, (5, 0): False}
+        for (index, term), expected in cases.items():
+            with self.subTest(index=index, term=term):
+                self.setUp()
+                self.assertEqual(self.search.accepts(2, SnapshotMeta(index, term)), expected)
+                self.assertEqual(2 in {self.ask().to, self.ask().to}, expected)
+        self.assertFalse(self.search.accepts(9, SnapshotMeta(3, 1)))
+
+    def test_only_from_a_learner_to_a_voter(self) -> None:
+        request = self.ask()
+        for stranger in (2, 9):
+            self.assertIsNone(sharing.answer(node_of(3), replace(request, sender=stranger), applied=2))
+        self.assertIsNone(sharing.answer(node_of(3, ConfState(voters=(1, 3))), request, applied=2))
+
+    def test_learner_that_is_behind(self) -> None:
+        """It promises nothing, but commits what the voter has applied, if it has the same entry."""
+        for log_term, commit in ((1, 2), (2, 4)):
+            learner = node_of(3)
+            self.assertIsNone(sharing.answer(learner, replace(self.ask(), index=4, log_term=log_term), applied=2))
+            self.assertEqual((learner.commit, learner.outbox.responses), (commit, []))
+
+    def test_raft_ignores_the_request(self) -> None:
+        """That is what a learner of an earlier release does with it."""
+        learner = node_of(3)
+        learner.step(self.ask())
+        self.assertFalse(learner.has_ready())
