@@ -37,17 +37,18 @@ def is_state(message: Message) -> bool:
     return message.type is MessageType.SNAPSHOT and message.context == STATE
 
 
-def answer(node: RaftState, request: Message, applied: int) -> Message | None:
+def answer(node: RaftState, request: Message) -> Message | None:
     """Promise the state, if a voter asks a learner that has applied enough. Returns the message for the snapshot."""
     configuration = node.configuration
     if node.config.id not in configuration.learners or request.sender not in configuration.all_voters:
         return None
     if request.log_term and node.log.term(request.index) == request.log_term:
         node.log.commit_to(request.index)  # the voter has applied it, but may have failed before it could say so
-    if applied < request.index:
+    snapshot = node.take_snapshot(request.sender)
+    if snapshot is None or snapshot.meta.index < request.index:
         return None
     node.send(_message(PROMISE, request.sender))
-    return Message(MessageType.SNAPSHOT, request.sender, node.config.id, node.term, context=STATE)
+    return Message(MessageType.SNAPSHOT, request.sender, node.config.id, node.term, snapshot=snapshot, context=STATE)
 
 
 class LearnerSearch:

@@ -10,7 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from twistedkv.raft import sharing
 from twistedkv.raft.config import RaftConfig
 from twistedkv.raft.log import RaftLog
-from twistedkv.raft.messages import ConfState, Entry, HardState, Message, SnapshotMeta
+from twistedkv.raft.messages import ConfState, Entry, HardState, Message, Snapshot, SnapshotMeta
 from twistedkv.raft.node import RaftNode
 
 MEMBERS = ConfState(voters=(1,), learners=(2, 3, 4))
@@ -19,7 +19,9 @@ MEMBERS = ConfState(voters=(1,), learners=(2, 3, 4))
 def node_of(me: int, members: ConfState = MEMBERS) -> RaftNode:
     """A member whose log has the entries 3 and 4, of which it knows neither to be committed."""
     log = RaftLog([Entry(1, 3, b""), Entry(2, 4, b"")], 2, 1)
-    return RaftNode(RaftConfig(id=me, random=Random(me)), log, HardState(2, 1, 2), members, applied=2)
+    node = RaftNode(RaftConfig(id=me, random=Random(me)), log, HardState(2, 1, 2), members, applied=2)
+    node.connect(take_snapshot=lambda member: Snapshot(SnapshotMeta(2, 1, members)))
+    return node
 
 
 class SharingTests(SynchronousTestCase):
@@ -38,7 +40,7 @@ class SharingTests(SynchronousTestCase):
         self.assertEqual([self.ask().to for _ in range(3)], [3, 2, 3])
         request = self.ask()
         learner = node_of(request.to)
-        self.assertTrue(sharing.is_state(sharing.answer(learner, request, applied=2)))
+        self.assertTrue(sharing.is_state(sharing.answer(learner, request)))
         self.assertTrue(self.search.takes(*learner.outbox.responses))
         self.assertEqual((self.search.promises, self.ask().to), (1, request.to))
 
@@ -54,14 +56,14 @@ class SharingTests(SynchronousTestCase):
     def test_only_from_a_learner_to_a_voter(self) -> None:
         request = self.ask()
         for stranger in (2, 9):
-            self.assertIsNone(sharing.answer(node_of(3), replace(request, sender=stranger), applied=2))
-        self.assertIsNone(sharing.answer(node_of(3, ConfState(voters=(1, 3))), request, applied=2))
+            self.assertIsNone(sharing.answer(node_of(3), replace(request, sender=stranger)))
+        self.assertIsNone(sharing.answer(node_of(3, ConfState(voters=(1, 3))), request))
 
     def test_learner_that_is_behind(self) -> None:
         """It promises nothing, but commits what the voter has applied, if it has the same entry."""
         for log_term, commit in ((1, 2), (2, 4)):
             learner = node_of(3)
-            self.assertIsNone(sharing.answer(learner, replace(self.ask(), index=4, log_term=log_term), applied=2))
+            self.assertIsNone(sharing.answer(learner, replace(self.ask(), index=4, log_term=log_term)))
             self.assertEqual((learner.commit, learner.outbox.responses), (commit, []))
 
     def test_raft_ignores_the_request(self) -> None:

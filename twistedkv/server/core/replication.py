@@ -172,8 +172,8 @@ class Replication:
 
     def _share_state(self, request: Message) -> None:
         voter = request.sender
-        snapshot = sharing.answer(self.node, request, self.applier.applied_index)
-        if snapshot is not None and voter not in self._recently_served and self._peers.version(voter) is not None:
+        snapshot = sharing.answer(self.node, request)
+        if snapshot is not None and voter not in self._recently_served:
             self._recently_served.add(voter)
             self.life.later(SNAPSHOT_RETRY_S, self._recently_served.discard, voter)
             self._outgoing.send(snapshot)

@@ -7,6 +7,8 @@ import shutil
 from dataclasses import replace
 from pathlib import Path
 
+from twisted.internet.defer import Deferred
+
 from tests.support.encryption import OLD, write_keys
 from tests.support.flips import flip_text
 from tests.support.healing import SHORT_LOG, HealingCase, Machine
@@ -227,6 +229,19 @@ class LearnerTests(HealingCase):
                 self.assert_whole()
                 self.put(1)
                 self.assert_whole()
+
+    def test_last_entry_changes_nothing(self) -> None:
+        """The learner has not written its index for such an entry, but the voter's log begins after it."""
+        (voter,) = self.cluster(1, SHORT_LOG)
+        self.add_learner()
+        self.run_for(5)
+        voter.member.wal.node.propose([b""])
+        self.run_for(5)
+        Deferred.fromCoroutine(voter.member.wal.compactor.truncate(voter.member.state.applier.describe()))
+        self.run_for(1)
+        voter.fail_reads(MALFORMED, is_passing=False)
+        self.until(lambda: voter.replacements)
+        self.assert_whole()
 
     def test_learner_that_ignores_the_request(self) -> None:
         self.patch(sharing, "is_request", lambda message: False)
