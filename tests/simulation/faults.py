@@ -228,9 +228,10 @@ def _changed_row(cluster: DisturbedCluster) -> None:
 
 def _lost_database(cluster: DisturbedCluster) -> None:
     """Destroy one database, or, while the members stay the same, all but one."""
-    victims = _fragile(cluster)
-    if victims and not cluster.plan.reconfigures and cluster.random.random() < 0.3:
-        spared = _keeper_of_the_data(cluster, victims)
+    is_fixed = not cluster.plan.reconfigures
+    victims = _fragile(cluster, counts_learners=is_fixed)
+    if victims and is_fixed and cluster.random.random() < 0.3:
+        spared = _keeper_of_the_data(cluster, victims, counts_learners=True)
         victims = [machine for machine in cluster.machines.values() if machine is not spared and _has_run(machine)]
     for machine in victims:
         machine.kill(power_cut=False)
@@ -239,16 +240,21 @@ def _lost_database(cluster: DisturbedCluster) -> None:
         _later(cluster, machine.start)
 
 
-def _fragile(cluster: DisturbedCluster) -> list[Machine]:
+def _fragile(cluster: DisturbedCluster, counts_learners: bool = False) -> list[Machine]:
     """The first machine, if another one has all data. Damage can go unnoticed for long, so only this one gets any."""
     first = next(iter(cluster.machines.values()))
-    return [first] if _has_run(first) and _keeper_of_the_data(cluster, [first]) else []
+    return [first] if _has_run(first) and _keeper_of_the_data(cluster, [first], counts_learners) else []
 
 
-def _keeper_of_the_data(cluster: DisturbedCluster, victims: list[Machine]) -> Machine | None:
-    """Another voter that has applied all entries."""
-    for voter in cluster.truth.membership.voters():
-        machine = cluster.machines.get(voter.id)
+def _keeper_of_the_data(cluster: DisturbedCluster, victims: list[Machine], counts_learners: bool) -> Machine | None:
+    """Another member that has applied all entries.
+
+    Args:
+        counts_learners: only for damage that is noticed at once, because no voter keeps its log for a learner.
+    """
+    membership = cluster.truth.membership
+    for member in membership.listed() if counts_learners else membership.voters():
+        machine = cluster.machines.get(member.id)
         is_candidate = machine is not None and machine.serves and machine not in victims
         if is_candidate and machine.member.state.applier.applied_index == cluster.truth.last:
             return machine

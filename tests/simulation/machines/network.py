@@ -170,7 +170,14 @@ class SimulatedNetwork:
 class SimulatedTransport:
     """Takes the place of :class:`~twistedkv.protocols.peer.peers.Peers`, on the simulated network."""
 
-    def __init__(self, network: SimulatedNetwork, me: int, time: ProcessTime, receiver: Receiver) -> None:
+    def __init__(
+        self,
+        network: SimulatedNetwork,
+        me: int,
+        time: ProcessTime,
+        receiver: Receiver,
+        accepts_any_member: bool = False,
+    ) -> None:
         self.me = me
         self.time = time
         self.began_s = time.seconds()
@@ -181,6 +188,7 @@ class SimulatedTransport:
         self._network = network
         self._peers: dict[int, tuple[str, ...]] = {}
         self._remotes: set[int] = set()
+        self._accepts_any_member = accepts_any_member  # so those that dial this member can be reached
         self._entries = EntryEncoder()
 
     def serve(self, site: Site) -> None:
@@ -218,7 +226,8 @@ class SimulatedTransport:
 
     def active_since(self, member_id: int) -> float | None:
         """See :class:`~twistedkv.protocols.peer.interfaces.Transport`."""
-        return self._network.active_since(self.me, member_id) if member_id in self._peers else None
+        is_peer = member_id in self._peers or self._accepts_any_member
+        return self._network.active_since(self.me, member_id) if is_peer else None
 
     def version(self, member_id: int) -> Version:
         """See :class:`~twistedkv.protocols.peer.interfaces.Transport`."""
@@ -232,7 +241,7 @@ class SimulatedTransport:
         forwards = set()
         for message in messages:
             self._network.observer.sent(message)
-            if message.to in self._peers or message.to in self._remotes:
+            if message.to in self._peers or message.to in self._remotes or self._accepts_any_member:
                 batches.setdefault(message.to, []).append(encode_message(message, self._entries))
                 if message.type is MessageType.PROPOSE:
                     # Real connections do not repeat messages, and Raft would apply these twice.

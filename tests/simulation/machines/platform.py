@@ -124,10 +124,11 @@ class SimulatedPlatform(Platform):
         return self._world.cluster.founding_of(self._machine)
 
     def peers(
-        self, config: Config, *, member_id: int, receiver: Any, server_tls: Any, client_tls: Any, **_: Any
+        self, config: Config, *, member_id: int, receiver: Any, server_tls: Any, client_tls: Any, **options: Any
     ) -> Any:
         self.server_tls, self.client_tls = server_tls, client_tls
-        self._transports.append(SimulatedTransport(self._world.network, member_id, self.reactor, receiver))
+        accepts_any = options.get("accepts_any_member", False)
+        self._transports.append(SimulatedTransport(self._world.network, member_id, self.reactor, receiver, accepts_any))
         return self._transports[-1]
 
     # --- Raft ----------------------------------------------------------------------------------------
