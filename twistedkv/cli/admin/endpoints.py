@@ -17,7 +17,7 @@ from twistedkv.cli.output import Fields, Unquoted, header_fields, show
 from twistedkv.cli.session import run_connected
 from twistedkv.client import methods
 from twistedkv.client.transport.channel import Channel
-from twistedkv.errors import KVError, PermissionDeniedError
+from twistedkv.errors import KVError, PermissionDeniedError, RPCError
 from twistedkv.gocompat.durations import duration_text
 from twistedkv.gocompat.sizes import size_text
 from twistedkv.pb import rpc_pb2 as pb
@@ -108,8 +108,19 @@ def _ask_selected(
 ) -> tuple[Sequence[tuple[str, T]], KVError | None]:
     """Ask each selected server. Returns the answers with their endpoints, and the last error, which is printed."""
 
+    async def ask_and_explain(server: Channel) -> T:
+        try:
+            return await ask(server)
+        except KVError as error:
+            from twistedkv.cli.diagnosis.health import explained  # slow to import
+
+            text = await explained(server, error)
+            if text == error.text:
+                raise
+            raise RPCError(error.code, text) from error
+
     async def ask_selected(channel: Channel) -> tuple[Answers[T], Answers[KVError]]:
-        return await ask_all(channel, await selected_endpoints(channel), ask)
+        return await ask_all(channel, await selected_endpoints(channel), ask_and_explain)
 
     answers, errors = run_connected(ask_selected)
     print_errors(wanted, errors)
@@ -118,19 +129,25 @@ def _ask_selected(
 
 async def _check_health(server: Channel) -> tuple[str, str]:
     """How long the server took to answer, and why it is not healthy, or ""."""
-    from twistedkv.admin.probe import standby_state  # slow to import
-
     began_s = server.reactor.seconds()
-    error = ""
+    refused = None
     try:
         await server.unary(methods.RANGE, pb.RangeRequest(key=b"health"))
     except PermissionDeniedError:
         pass  # a majority has agreed on this answer, too
-    except KVError as refused:
-        state = await standby_state(server, refused)
-        error = _STANDBY + state if state else refused.text
+    except KVError as error:
+        refused = error
     took = duration_text(server.reactor.seconds() - began_s)
-    return took, error or await _alarm_text(server)
+    return took, await (_alarm_text(server) if refused is None else _refusal_text(server, refused))
+
+
+async def _refusal_text(server: Channel, error: KVError) -> str:
+    """Why the server has not carried out a call."""
+    from twistedkv.admin.probe import standby_state  # slow to import
+    from twistedkv.cli.diagnosis.health import explained
+
+    state = await standby_state(server, error)
+    return _STANDBY + state if state else await explained(server, error)
 
 
 async def _alarm_text(server: Channel) -> str:

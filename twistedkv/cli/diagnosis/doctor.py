@@ -11,11 +11,11 @@ from typing import Final
 
 import click
 
-from twistedkv.admin.checks import examine
 from twistedkv.admin.facts import Finding, Level, collect_facts
 from twistedkv.admin.hashes import compare_data
 from twistedkv.admin.production import examine_production
 from twistedkv.cli.command import Command
+from twistedkv.cli.diagnosis.health import examine_with_health, may_health_explain, survey
 from twistedkv.cli.output import show
 from twistedkv.cli.session import connected
 from twistedkv.cli.terminal import is_rich, styled
@@ -42,15 +42,41 @@ async def doctor(channel: Channel, production: bool = False) -> int:
     With --production, it is also a problem if one of these is missing: automatic backups, compaction, users,
     encryption, a third member or a standby, and certificates that are renewed.
     """
+    findings = await diagnose(channel, production=production)
+    show(None, _finding_lines(findings), [each.fields for each in findings])
+    return int(any(each.level is Level.PROBLEM for each in findings))
+
+
+async def diagnose(channel: Channel, *, production: bool) -> list[Finding]:
+    """The findings of all checks, or those that need no user if no member carries out a call."""
+    try:
+        return await _check_all(channel, production)
+    except KVError as error:
+        if not may_health_explain(error):
+            raise
+        failure = error.text
+    findings, healthy = await survey(channel)
+    if healthy is not None:
+        try:
+            async with channel.only(healthy) as server:
+                return await _check_all(server, production)
+        except KVError as error:
+            if not may_health_explain(error):  # such as a wrong password, which only a healthy member notices
+                raise
+    text = f"the other checks were left out, because the login or the list of members has failed: {failure}"
+    advice = "Add the other members to --endpoints, if any are missing. A client certificate of root needs no login"
+    return [*findings, Finding(Level.WARNING, text, advice)]
+
+
+async def _check_all(channel: Channel, production: bool) -> list[Finding]:
     facts = await collect_facts(channel)
     endpoint = next((each.endpoints[0] for each in facts.members if each.status is not None), None)
     if endpoint is not None:
         facts = replace(facts, has_v2_keys=await has_v2_keys(channel, endpoint))
-    findings = [*examine(facts), *await compare_data(channel, facts.members)]
+    findings = [*await examine_with_health(channel, facts), *await compare_data(channel, facts.members)]
     if production:
         findings += examine_production(facts, has_users=await _has_users(channel))
-    show(None, _finding_lines(findings), [each.fields for each in findings])
-    return int(any(each.level is Level.PROBLEM for each in findings))
+    return findings
 
 
 async def _has_users(channel: Channel) -> bool | None:

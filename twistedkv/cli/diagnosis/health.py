@@ -1,0 +1,151 @@
+"""Diagnoses servers whose calls fail, from their ``/health``.
+
+A login with a password goes through the log, so it fails at a member that is stuck or has no leader, and the member
+looks as if it were down. ``/health`` needs no user.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import replace
+from typing import Final
+
+from twistedkv.admin.checks import examine
+from twistedkv.admin.facts import ClusterFacts, Finding, Level
+from twistedkv.admin.servers import ask_all
+from twistedkv.client.transport.channel import Channel
+from twistedkv.client.transport.endpoints import ConnectError, Endpoint
+from twistedkv.client.transport.http import HTTPClient
+from twistedkv.client.transport.retry import SERVER_FAILED
+from twistedkv.errors import Code, KVError, NotServingError, RPCError
+
+TIMEOUT_S: Final = 2.0  # short, because a call has failed before: the member knows by now what is wrong
+_NOT_JSON: Final = (ValueError, LookupError, TypeError)  # or not the expected JSON, such as a proxy's error page
+
+
+def may_health_explain(error: KVError) -> bool:
+    """Whether a call has reached a member that could not carry it out, whoever the user is."""
+    if isinstance(error, ConnectError) or error.text == NotServingError.text:
+        return False
+    return error.code in (*SERVER_FAILED, Code.RESOURCE_EXHAUSTED)
+
+
+async def ask_health(server: Channel) -> str:
+    """Why the channel's first endpoint is unhealthy; empty if it is healthy.
+
+    Raises:
+        RPCError: the server does not say.
+    """
+    endpoint = server.endpoints[0]
+    response = await HTTPClient(server, endpoint, TIMEOUT_S).request("GET", "/health")
+    try:
+        reason = str(json.loads(response.body)["reason"])
+    except _NOT_JSON:
+        raise RPCError(Code.UNAVAILABLE, f"{endpoint} answers /health with status {response.status}") from None
+    return reason.partition("; tkv doctor")[0]
+
+
+async def explained(server: Channel, error: KVError) -> str:
+    """The text of the error of a call, and the reason that the server's ``/health`` gives, if any."""
+    if may_health_explain(error):
+        with suppress(KVError):
+            if reason := await ask_health(server):
+                return f"{error.text}; /health says {reason}"
+    return error.text
+
+
+def health_finding(name: str, reason: str) -> Finding:
+    """What the clients of a server experience if its calls fail, and :func:`ask_health` returns ``reason``."""
+    kind, _, detail = reason.partition(":")
+    if reason.startswith("HEALING"):
+        text = f"{name} is healing its database, and refuses all requests until that is done"
+        advice = "Wait, and do not restart or replace it. Its log shows the progress"
+    elif kind == "STUCK":
+        text = f"{name} is stuck, so logins and writes through it fail: {detail}"
+        advice = (
+            "Do not restart or replace it. Check its disk and its database, and see its log. The member continues by "
+            "itself when they answer"
+        )
+    elif kind == "RAFT NO LEADER":
+        text = f"{name} runs, but has no leader, so logins, writes and linearizable reads through it fail"
+        advice = "Make sure that a majority of the members run, and can reach each other at their peer URLs"
+    elif kind == "NO COMMITS":
+        text = f"{name} runs, but too few members can store changes, so logins and writes fail"
+        advice = "Check the disks and the databases of the other members"
+    elif reason:
+        text = f"{name} runs, but requests to it fail, and its /health says {reason}"
+        advice = "See its log, and check that its disk has room"
+    else:
+        text = f"{name} passes its health check, but a request to it has failed"
+        advice = "It may be overloaded or have just recovered. See its log, or increase --command-timeout"
+    return Finding(Level.PROBLEM, text, advice)
+
+
+async def examine_with_health(channel: Channel, facts: ClusterFacts) -> list[Finding]:
+    """The findings of all checks. A member that returns no status, but answers ``/health``, does not count as down."""
+    silent = [each for each in facts.members if each.status is None and each.has_started]
+    # At the URL of a member that has a status, or of a standby, another process would answer.
+    taken = {*facts.standbys, *(url for each in facts.members if each.status is not None for url in each.endpoints)}
+    urls = {url for each in silent for url in each.endpoints} - taken
+    answers, _ = await ask_all(channel, urls, ask_health)
+    return examine_answers(facts, dict(answers))
+
+
+def examine_answers(facts: ClusterFacts, reasons: Mapping[Endpoint, str]) -> list[Finding]:
+    """The findings of all checks, given what :func:`ask_health` has returned for the members without a status."""
+    members = []
+    better: dict[str, Finding] = {}  # by the text of the finding that it replaces
+    for each in facts.members:
+        reason = next((reasons[url] for url in each.endpoints if url in reasons), None)
+        if reason is None or (each.refuses and not reason):  # a healthy member refuses because of the user
+            members.append(each)
+            continue
+        members.append(replace(each, refuses=True))
+        finding = health_finding(each.name, reason)
+        level = Level.WARNING if each.is_replica else finding.level  # the cluster does not depend on a replica
+        better[f"{each.name} does not return its status: {each.error}"] = replace(finding, level=level)
+    # An endpoint that has failed may be another name of such a member, and must not be taken for a missing standby.
+    facts = replace(facts, members=members, unreachable={} if better else facts.unreachable)
+    return [better.get(each.text, each) for each in examine(facts)]
+
+
+async def survey(channel: Channel) -> tuple[list[Finding], Endpoint | None]:
+    """Examine a cluster without a user. Returns a finding for each server, and a healthy server if there is one."""
+    answers, errors = await ask_all(channel, channel.endpoints, ask_health)
+    lists, _ = await ask_all(channel, (endpoint for endpoint, _ in answers), _ask_names)
+    names = {url: name for _, listed in lists for url, name in listed.items()}
+    given = set(map(_address, channel.endpoints))
+    more_answers, more_errors = await ask_all(channel, (url for url in names if _address(url) not in given), ask_health)
+    by_address = {_address(url): name for url, name in names.items()}
+
+    def name_of(endpoint: Endpoint) -> str:
+        return by_address.get(_address(endpoint)) or endpoint.text
+
+    answers += more_answers
+    findings = [health_finding(name_of(endpoint), reason) for endpoint, reason in answers]
+    responding = {name_of(endpoint) for endpoint, _ in answers}  # a member may have URLs for other networks
+    advice = "Start it if it does not run. Otherwise, check its disk, its network and its log"
+    findings += [
+        Finding(Level.PROBLEM, f"{name_of(endpoint)} does not respond: {error.text}", advice)
+        for endpoint, error in (*errors, *more_errors)
+        if name_of(endpoint) not in responding
+    ]
+    healthy = next((endpoint for endpoint, reason in answers if not reason), None)
+    return list(dict.fromkeys(findings)), healthy
+
+
+async def _ask_names(server: Channel) -> dict[Endpoint, str]:
+    """The names of the members by their client URLs, from the v2 API, which needs no user; empty if it is off."""
+    response = await HTTPClient(server, server.endpoints[0], TIMEOUT_S).request("GET", "/v2/members")
+    try:
+        members = json.loads(response.body)["members"]
+        return {Endpoint.parse(url): each["name"] for each in members for url in each["clientURLs"]}
+    except _NOT_JSON:
+        return {}
+
+
+def _address(endpoint: Endpoint) -> Endpoint:
+    """The same for all spellings of an endpoint, such as with and without a scheme."""
+    return replace(endpoint, text="")
