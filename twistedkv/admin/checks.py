@@ -132,7 +132,10 @@ def _advice_to_start(member: MemberFacts, *, can_change_members: bool) -> str:
     if not can_change_members:
         return "Start it"
     replace = replacement_command(member.name, member.peer_urls)
-    return f"Start it. If its data is lost, run {replace}, or {remove} if you no longer need it"
+    return (
+        f"Start it, or check its disk if it runs. If its data is lost, run {replace}, or {remove} if you no longer "
+        "need it"
+    )
 
 
 def _failure_count(count: int) -> str:

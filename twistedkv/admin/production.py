@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Sequence
 from typing import Final
 
 from twistedkv.admin.facts import ClusterFacts, Finding, Level, MemberFacts, count_votes
 from twistedkv.admin.probe import STANDBY_WAITS
+from twistedkv.client.transport.endpoints import LOOPBACK_HOSTS, Endpoint
 
 _RENEWAL: Final = "twistedkv_certificate_renewal_enabled"
 _COMPACTED_LATELY_S: Final = 86_400  # Kubernetes compacts every five minutes
@@ -22,7 +24,7 @@ def examine_production(facts: ClusterFacts, *, has_users: bool | None) -> list[F
     if not known:
         text = "no member returns its metrics, so backups, compaction, encryption and certificates were not checked"
         return [Finding(Level.WARNING, text, "Run this again when they do"), _users(has_users), _redundancy(facts)]
-    return [
+    findings = [
         _backups(known),
         _compaction(known, facts.now.timestamp()),
         _users(has_users),
@@ -30,6 +32,10 @@ def examine_production(facts: ClusterFacts, *, has_users: bool | None) -> list[F
         _redundancy(facts),
         _certificates(known),
     ]
+    if unknown := _names(each for each in facts.members if each.probe is None):
+        text = f"backups, compaction, encryption and certificates were not checked on {unknown}, for lack of metrics"
+        findings.append(Finding(Level.WARNING, text, "Run this again when all members return them"))
+    return findings
 
 
 def _backups(members: Sequence[MemberFacts]) -> Finding:
@@ -75,13 +81,28 @@ def _encryption(members: Sequence[MemberFacts]) -> Finding:
 
 
 def _redundancy(facts: ClusterFacts) -> Finding:
-    voters, _, _ = count_votes(facts.members)
-    if voters >= 3 or (voters == 1 and STANDBY_WAITS in facts.standbys.values()):
-        return Finding(Level.OK, "the cluster is built to survive the loss of a machine")
+    """Only addresses can be compared: different ones may still belong to one machine."""
+    voters, _, quorum = count_votes(facts.members)
+    if voters == 1 and STANDBY_WAITS in facts.standbys.values():
+        return Finding(Level.OK, "the only member has a standby")
+    if voters >= 3:
+        hosts = Counter(host for each in facts.members if not each.is_learner for host in _peer_hosts(each))
+        if shared := ", ".join(sorted(host for host, count in hosts.items() if voters - count < quorum)):
+            text = f"the loss of one machine stops the cluster, because too many members run on {shared}"
+            return Finding(Level.PROBLEM, text, "Run each member on a machine of its own")
+        return Finding(
+            Level.OK, f"by the peer URLs of the {voters} voting members, the quorum depends on no single host"
+        )
     advice = "Run member invite NAME until there are three members"
     if voters == 1:
         advice += ", or start a second process with --standby (see docs/database-servers.md), and add it to --endpoints"
     return Finding(Level.PROBLEM, "the loss of one machine stops the cluster", advice)
+
+
+def _peer_hosts(member: MemberFacts) -> set[str]:
+    """The hosts in its peer URLs. All loopback addresses count as one."""
+    hosts = (Endpoint.parse(url).host for url in member.peer_urls)
+    return {"localhost" if host in LOOPBACK_HOSTS or host.startswith("127.") else host for host in hosts}
 
 
 def _certificates(members: Sequence[MemberFacts]) -> Finding:

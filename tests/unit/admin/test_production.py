@@ -69,6 +69,22 @@ class ProductionTests(SynchronousTestCase):
         self.assertEqual(self.lacking(ready(1)), {"redundancy": "problem"})
         self.assertEqual(self.lacking(ready(1), standbys={Endpoint.parse("https://b:2379"): STANDBY_WAITS}), {})
 
+    def test_shared_machine(self):
+        """Members with the same host fail together."""
+        for hosts, expected in (
+            (("a", "b", "c"), {}),
+            (("a", "a", "b", "b", "c"), {}),
+            (("a", "a", "b"), {"redundancy": "problem"}),
+            (("127.0.0.1", "127.0.0.2", "[::1]"), {"redundancy": "problem"}),
+        ):
+            members = [replace(ready(n), peer_urls=[f"https://{host}:{n}"]) for n, host in enumerate(hosts, 1)]
+            self.assertEqual(self.lacking(*members), expected, hosts)
+
+    def test_one_member_without_metrics(self):
+        """A member that was not checked is named."""
+        facts = ClusterFacts(_NOW, [ready(1), ready(2), replace(ready(3), probe=None)])
+        self.assertIn("not checked on m3", examine_production(facts, has_users=True)[-1].text)
+
     def test_no_metrics(self):
         """Without metrics, nothing is called good that they would show."""
         members = [replace(ready(number), probe=None) for number in (1, 2, 3)]
