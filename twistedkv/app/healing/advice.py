@@ -22,29 +22,52 @@ from twistedkv.storage.wal.format import Recovered
 
 LISTING_S: Final = 5.0
 
+_ALL_MEMBERS: Final = "NAME1=PEER_URL1,NAME2=PEER_URL2,..."
+_FOR_A_CLUSTER: Final = (
+    ". Restore the same backup on every member, with the same --initial-cluster, which must list all members. "
+    "Then start them without --join"
+)
+
 _log = Logger()
 
 
 def has_other_voters(wal: Recovered) -> bool:
     """Whether the cluster has another member that can lead, at the end of the log."""
+    return bool(_voters(wal) - {Metadata.FromString(wal.metadata).NodeID})
+
+
+def _voters(wal: Recovered) -> frozenset[int]:
     configuration = Configuration.of(wal.snapshot.conf_state)
     for entry in wal.entries:
         if entry.type is not EntryType.NORMAL:
             with suppress(confchange.ConfChangeError, ValueError):  # the cluster has ignored it, too
                 configuration = configuration.changed(confchange.as_v2(confchange.decode(entry)))
-    return bool(configuration.all_voters - {Metadata.FromString(wal.metadata).NodeID})
+    return frozenset(configuration.all_voters)
 
 
 async def how_to_restore(config: Config, platform: Platform, keyring: Keyring | None, wal: Recovered) -> str:
     """The end of a sentence that names the backup to restore."""
+    options, others, then = "", "keys, storage and peer URLs", ""
+    if has_other_voters(wal):
+        options, others, then = f" {_cluster_options(config, wal)}", "keys and storage", _FOR_A_CLUSTER
     if not config.backup_dir:
-        return "restore your newest backup with `tkv snapshot restore`; this member makes none without --backup-dir"
+        command = f"tkv snapshot restore FILE --name={config.name}{options}" if options else "tkv snapshot restore"
+        return f"restore your newest backup with `{command}`; this member makes none without --backup-dir{then}"
     cluster_id = Metadata.FromString(wal.metadata).ClusterID
     own = [backup for backup in await _list_backups(config, platform, keyring) if int(backup.cluster, 16) == cluster_id]
     newest = f", whose newest snapshot is {own[-1].name}" if own else ""
-    command = f"tkv snapshot restore {config.backup_dir} --data-dir={config.data_dir} --name={config.name}"
-    steps = f"move the data directory aside, run `{command}` with this member's options for keys, storage and peer URLs"
-    return f"restore the backup in {config.backup_dir}{newest}: {steps}, and copy pki back"
+    command = f"tkv snapshot restore {config.backup_dir} --data-dir={config.data_dir} --name={config.name}{options}"
+    steps = f"move the data directory aside, run `{command}` with this member's options for {others}"
+    return f"restore the backup in {config.backup_dir}{newest}: {steps}, and copy pki back{then}"
+
+
+def _cluster_options(config: Config, wal: Recovered) -> str:
+    """Without these, each restored member becomes a cluster of its own, and accepts writes."""
+    members = _ALL_MEMBERS
+    if len(config.initial_cluster) == len(_voters(wal)):  # the list of members itself is in the damaged database
+        members = str(config.initial_cluster)
+    own = ",".join(map(str, config.initial_advertise_peer_urls))
+    return f"--initial-cluster={members} --initial-advertise-peer-urls={own}"
 
 
 async def _list_backups(config: Config, platform: Platform, keyring: Keyring | None) -> list[Backup]:
