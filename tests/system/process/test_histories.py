@@ -193,4 +193,4 @@ class ForgottenStorageTests(LifecycleCase):
         self.filled(self.server(f"--storage=sqlite:///{self.elsewhere}", "--snapshot-count=10"), 40)
         self.assertNotIn("delete", self.assert_forgotten(self.server()))
         self.record.unlink()
-        self.assert_refused(self.server(), "is too old .* Is --storage missing")
+        self.assert_refused(self.server(), "is empty or was deleted, .* Is --storage missing")

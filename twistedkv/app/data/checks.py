@@ -95,9 +95,14 @@ def check_continues(config: Config, meta: Meta, wal: Recovered) -> None:
     storage, applied = without_password(config.storage), _number(meta, META_APPLIED_INDEX)
     if applied < wal.snapshot.index:
         question = "" if applied else "Is --storage missing or wrong? "
+        problem = (
+            f"is too old for its write-ahead log: it is at index {applied}, and the log"
+            if applied
+            else "is empty or was deleted, and its write-ahead log"
+        )
         raise TooOldError(
-            f"{storage} is too old for its write-ahead log: it is at index {applied}, and the log has only what came "
-            f"after {wal.snapshot.index}; the member cannot start with it. {question}If other members have the data, "
+            f"{storage} {problem} has only what came after {wal.snapshot.index}; "
+            f"the member cannot start with it. {question}If other members have the data, "
             "remove this one from the cluster and add it again with an empty database and data directory; otherwise "
             "restore a later copy of the database",
             is_empty=not applied,

@@ -149,7 +149,7 @@ class KeyChanger(PeriodicTask, Collector):
         await self._repeat(self._forget_former_keys, PAUSE_S)
         _log.info("all data is encrypted with the key {key}; only older backups need other keys", key=key)
         for path in sorted(self.data_dir.glob("*.damaged-*")):
-            _log.warn("{path} still has a former key or none; delete it", path=str(path))
+            _log.warn("{path} is not encrypted again; delete it if it is older than this key", path=str(path))
 
     async def _repeat(self, step: Callable[[], bool], pause_s: float) -> None:
         """Call ``step`` on the storage thread until it returns that all is done."""

@@ -207,7 +207,8 @@ class KeyChangerTests(WiredCase):
         damaged.touch()
         write_keys(self.key_file, NEW, OLD)
         self.until_changed(NEW)
-        self.assertEqual(sum(str(damaged) in each for each in self.logged(LogLevel.warn)), 1)
+        advice = f"{damaged} is not encrypted again; delete it if it is older than this key"
+        self.assertEqual(self.logged(LogLevel.warn).count(advice), 1)
 
     def test_a_first_start(self) -> None:
         """It does not count as a change of the key, or all members of a new cluster would write a backup."""
