@@ -1,4 +1,4 @@
-"""What a standby answers to clients while another process serves its member.
+"""What a standby answers to clients while another process serves its member, and a healing member to probes.
 
 Every call is refused at once, so that clients with both addresses use the other one. Load balancers see from
 ``/readyz``, ``/health`` or the gRPC health service that this process does not serve.
@@ -51,17 +51,29 @@ class StandbyEndpoints:
 
     async def answer(self, method: str, path: str, query: Query) -> Answer:
         """Answer one request."""
-        reason = f"standby: {self._reason()}"
         match path:
             case "/metrics":
                 state = f"twistedkv_standby{{state={go_string(self._reason())}}} 1\n"
                 return Answer(200, METRICS_TEXT, self._exposition() + _STANDBY_METRIC + state.encode())
             case "/version":
                 return version_answer(SERVER_VERSION, "")
-            case "/livez":
-                return Answer(200, ERROR_TEXT, b"ok\n")
-            case "/health":
-                return error_text(503, f'{{"health":"false","reason":{go_string(reason)}}}')
-            case "/readyz":
-                return error_text(503, f"[-]{reason}\n")
-        return error_text(503, reason)
+        return _alive_but_not_serving(path, f"standby: {self._reason()}")
+
+
+class HealingEndpoints:
+    """Answers probes while the member examines or replaces its database, and refuses everything else."""
+
+    async def answer(self, method: str, path: str, query: Query) -> Answer:
+        """Answer one request."""
+        return _alive_but_not_serving(path, "HEALING: this member examines or heals its database")
+
+
+def _alive_but_not_serving(path: str, reason: str) -> Answer:
+    match path:
+        case "/livez":
+            return Answer(200, ERROR_TEXT, b"ok\n")
+        case "/health":
+            return error_text(503, f'{{"health":"false","reason":{go_string(reason)}}}')
+        case "/readyz":
+            return error_text(503, f"[-]{reason}\n")
+    return error_text(503, reason)

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from contextlib import closing
+from http.client import HTTPConnection
 
 from tests.support.clustercase import ClusterCase
 from tests.support.flips import flip_text
 from tests.support.servers.cluster import until
 from tests.support.servers.lifecycle import LifecycleCase
-from tests.support.servers.processes import ServerProcess, TwistedkvProcess
+from tests.support.servers.processes import ServerProcess, TwistedkvProcess, free_ports
 from tests.support.storage.databases import sqlite_at
 from twistedkv.pb.rpc_pb2 import PutRequest, RangeRequest
 from twistedkv.storage.contract import EVERYTHING
@@ -18,6 +19,13 @@ SHORT_LOG = ("--snapshot-count=5",)
 
 def damage(member: ServerProcess, text: bytes) -> None:
     flip_text(member.directory / "data" / "twistedkv.db", text)
+
+
+def probe(port: int, path: str) -> tuple[int, bytes]:
+    with closing(HTTPConnection("127.0.0.1", port, timeout=10)) as connection:
+        connection.request("GET", path)
+        response = connection.getresponse()
+        return response.status, response.read()
 
 
 class SingleMemberTests(LifecycleCase):
@@ -85,6 +93,30 @@ class ClusterTests(ClusterCase):
     def test_entries(self) -> None:
         """A leader that has all entries sends those. It needs the vote of the damaged member to lead."""
         self.assertIn("received the beginning of the log", self.heal(2))
+
+    def test_waiting_for_a_leader(self) -> None:
+        """Probes learn that the member is alive but not ready. The same port serves as usual afterwards."""
+        cluster = self.quick_cluster(2, *SHORT_LOG)
+        member, other = cluster.members
+        (port,) = free_ports(1)
+        member.options += (f"--listen-metrics-urls=http://127.0.0.1:{port}",)
+        cluster.start()
+        client = self.client(cluster.leader())
+        for number in range(20):
+            client.call(PutRequest(key=b"key/%d" % number, value=b"value/%d" % number))
+        cluster.wait_until_equal()
+        member.stop()
+        other.stop()
+        damage(member, b"value/7")
+        member.spawn()
+        until("it waits", lambda: "waiting for the data from the leader" in member.log_since())
+        self.assertEqual(probe(port, "/livez"), (200, b"ok\n"))
+        for path in ("/health", "/readyz", "/metrics"):
+            status, body = probe(port, path)
+            self.assertEqual((status, b"HEALING" in body), (503, True), path)
+        other.start()
+        member.wait_until_ready()
+        until("it is ready", lambda: probe(port, "/readyz")[0] == 200)
 
     def test_deleted_while_running(self) -> None:
         """The files of a majority are deleted at once, and so are those of a learner and of a replica."""

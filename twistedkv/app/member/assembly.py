@@ -26,6 +26,7 @@ from twistedkv.app.member.api import ClientPortsService
 from twistedkv.app.member.auditfile import AuditLogService
 from twistedkv.app.member.certificates import CertificatesService
 from twistedkv.app.member.ports import ClientPorts
+from twistedkv.app.member.probes import CHECK_INTERVAL_S, ProbesService
 from twistedkv.app.member.raft import LeadershipService, PeerPortService, RaftService
 from twistedkv.app.pki.cluster.builder import ManagedCertificates, build_certificates
 from twistedkv.app.pki.cluster.clients import SeenClients
@@ -50,6 +51,7 @@ from twistedkv.server.parts import Host
 from twistedkv.server.tasks.background import BackgroundTasks, data_tasks, peer_site
 from twistedkv.server.tasks.collector import MemberMetrics
 from twistedkv.server.tasks.encryption import KeyChanger
+from twistedkv.waiting.periodic import PeriodicCall
 
 if TYPE_CHECKING:
     from twistedkv.app.data.preloader import KeyPreloader
@@ -159,11 +161,17 @@ class _Assembly:
     ) -> None:
         """Open the database and the WAL."""
         server_tls, client_tls = self._peer_server_tls, self._peer_client_tls
+        # The storage checks that the ports are free, but a healing opens the metrics port before that.
+        config = replace(self._config, listen_metrics_urls=())
+        if self._config.listen_metrics_urls and preloader is None:  # a standby listens already
+            only_metrics = replace(self._config, listen_peer_urls=(), listen_client_urls=(), listen_client_http_urls=())
+            self._platform.check_ports(only_metrics)
         self._storage = StorageService(
-            self._config, self._platform, self._healing, server_tls, client_tls, preloader, while_loading
+            config, self._platform, self._healing, server_tls, client_tls, preloader, while_loading
         )
-        self._tree.add("storage", self._storage)
-        await self._tree.start_children()
+        with self._answering_probes():
+            self._tree.add("storage", self._storage)
+            await self._tree.start_children()
 
     def build_member(self, on_failure: Callable[[BaseException], None]) -> None:
         """Build the member from the contents of its storage."""
@@ -262,6 +270,14 @@ class _Assembly:
         self._add_data_task("backup", backup)
         await tree.start_children()
         await self._storage.worker.run(record_storage, config.data_dir, config.storage)  # not if the first start fails
+
+    def _answering_probes(self) -> AbstractContextManager[None]:
+        """If a healing begins before the end of the block, probes are answered until the member serves."""
+        if not self._config.listen_metrics_urls:
+            return nullcontext()
+        probes = ProbesService(self._healing, self._ports, self._metrics)
+        self._tree.add("probes", probes)
+        return PeriodicCall(self._reactor, CHECK_INTERVAL_S, probes.open_if_healing)
 
     def _tls_contexts(self) -> list[ServerContext | ClientContext]:
         contexts = (self._client_tls, self._peer_server_tls, self._peer_client_tls)

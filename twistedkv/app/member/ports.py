@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 from twisted.internet.defer import Deferred, gatherResults
-from twisted.internet.error import ConnectionRefusedError
+from twisted.internet.error import CannotListenError, ConnectionRefusedError
 from twisted.internet.interfaces import IProtocol
 from twisted.logger import Logger
 
@@ -88,6 +88,7 @@ class ClientPorts:
             for policed in (True, False)
         )
         self._ports: dict[str, HTTPPort] = {}  # by their purpose
+        self._failed: list[Deferred[None]] = []  # fire when the ports that could not be opened in full are closed
 
     def gateway(self, methods: MethodTable, observer: CallObserver) -> Gateway:
         """Create the JSON gateway for ``methods``, with the size limit that these ports have for gRPC."""
@@ -120,8 +121,17 @@ class ClientPorts:
             self._serve("HTTP", config.listen_client_http_urls, none, site, observer, console)
             site, console = HTTPSite(None, self.wall_s), None  # only gRPC
         self._serve("clients", config.listen_client_urls, methods, site, observer, console)
-        if config.listen_metrics_urls:
-            self._serve("metrics", config.listen_metrics_urls, none, monitoring, observer)
+        self.serve_monitoring(monitoring, observer)
+
+    def serve_monitoring(self, site: HTTPSite, observer: CallObserver) -> None:
+        """Like :meth:`serve`, but only for the metrics URLs. If they cannot be opened, the next call tries again."""
+        if not self._config.listen_metrics_urls:
+            return
+        try:
+            self._serve("metrics", self._config.listen_metrics_urls, MethodTable(()), site, observer)
+        except CannotListenError:
+            self._failed.append(self._ports.pop("metrics").stop())
+            raise
 
     def accept(self, user: str, host: str = "", number: int = 0) -> IProtocol:
         """Create the server's end of a connection from this process.
@@ -144,7 +154,7 @@ class ClientPorts:
 
     def stop(self) -> Deferred[Any]:
         """Close the ports; see :meth:`HTTPPort.stop`. May be called twice."""
-        return gatherResults([port.stop() for port in self._ports.values()])
+        return gatherResults([*self._failed, *(port.stop() for port in self._ports.values())])
 
     def _serve(
         self,

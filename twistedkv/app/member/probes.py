@@ -1,0 +1,55 @@
+"""Answers probes while a member heals, so that nobody takes it for dead and interrupts the healing.
+
+Only the metrics URLs are opened. Clients move on if a port is closed, but etcd's clients do not repeat a write that is
+refused with a reason; see :class:`twistedkv.errors.NotServingError`.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from twisted.application.service import Service
+from twisted.internet.defer import Deferred
+from twisted.internet.error import CannotListenError
+from twisted.logger import Logger
+
+from twistedkv.api.http.site import HTTPSite
+from twistedkv.api.standby import HealingEndpoints
+from twistedkv.app.healing.state import Healing, State
+from twistedkv.app.hints import explain_port
+from twistedkv.app.member.ports import ClientPorts
+from twistedkv.protocols.rpc import CallObserver
+
+CHECK_INTERVAL_S: Final = 0.25  # between two looks at the state of healing, while the storage is opened
+
+_log = Logger()
+
+
+class ProbesService(Service):
+    """Opens the metrics URLs early if the member heals. When it serves again, its own endpoints take their place."""
+
+    def __init__(self, healing: Healing, ports: ClientPorts, observer: CallObserver) -> None:
+        self._healing = healing
+        self._ports = ports
+        self._observer = observer
+        self._has_tried = False
+
+    def startService(self) -> None:
+        """Open the ports at once if the member has stopped in order to heal."""
+        super().startService()
+        self.open_if_healing()
+
+    def stopService(self) -> Deferred[Any]:
+        """Close the ports."""
+        super().stopService()
+        return self._ports.stop()
+
+    def open_if_healing(self) -> None:
+        """Open the ports if healing has begun. It goes on if they cannot be opened."""
+        if not self.running or self._has_tried or self._healing.state is State.SOUND:
+            return
+        self._has_tried = True
+        try:
+            self._ports.serve_monitoring(HTTPSite(HealingEndpoints(), self._ports.wall_s), self._observer)
+        except CannotListenError as error:
+            _log.warn("healing: cannot answer probes: {reason}", reason=explain_port(error))
