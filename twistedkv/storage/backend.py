@@ -290,3 +290,9 @@ class DamagedError(BackendError, MustStopError):
 
     The member stops using the database, and examines all of it before it believes that the damage is real.
     """
+
+
+def without_advice(message: str) -> str:
+    """An error of the storage without its advice, which is meant for a database that does not heal."""
+    reason, _, _ = message.partition("; ")
+    return reason

@@ -23,6 +23,7 @@ from twistedkv.storage.backend import (
     DatabaseInUseError,
     UnreadableError,
     last_of,
+    without_advice,
 )
 from twistedkv.storage.capabilities import Capabilities
 from twistedkv.storage.keyring import MissingKeyError
@@ -60,12 +61,6 @@ class Finding:
     def reason(self) -> str:
         """The error in one line."""
         return without_advice(str(self.error))
-
-
-def without_advice(message: str) -> str:
-    """An error of the storage without its advice, which is meant for a database that does not heal."""
-    reason, _, _ = message.partition("; ")
-    return reason
 
 
 @dataclass(kw_only=True, eq=False)

@@ -23,7 +23,7 @@ from twisted.logger import Logger
 from twistedkv.app.data import checks
 from twistedkv.app.healing import state
 from twistedkv.app.healing.advice import has_other_voters, how_to_restore, other_learners
-from twistedkv.app.healing.examination import REFUSALS, Examiner, Finding, Verdict, without_advice
+from twistedkv.app.healing.examination import REFUSALS, Examiner, Finding, Verdict
 from twistedkv.app.healing.fetching import Fetcher
 from twistedkv.app.healing.note import delete_note, read_note, write_note
 from twistedkv.app.healing.replacement import OwnLog, Replacement, fill
@@ -37,7 +37,14 @@ from twistedkv.server.ids import owner_records
 from twistedkv.server.persistence.walownership import CONFIRM_S
 from twistedkv.server.persistence.worker import StorageWorker
 from twistedkv.state.apply import Loaded
-from twistedkv.storage.backend import Backend, BackendError, DamagedError, DatabaseFiles, DatabaseUnavailableError
+from twistedkv.storage.backend import (
+    Backend,
+    BackendError,
+    DamagedError,
+    DatabaseFiles,
+    DatabaseUnavailableError,
+    without_advice,
+)
 from twistedkv.storage.capabilities import Capabilities
 from twistedkv.storage.encryption.database import encrypted
 from twistedkv.storage.keyring import Keyring

@@ -9,6 +9,7 @@ from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.logger import Logger
 
 from twistedkv.errors import MustStopError
+from twistedkv.storage.backend import DamagedError, without_advice
 
 _log = Logger()
 
@@ -48,7 +49,9 @@ class Lifecycle:
         """Stop the member because of a fatal error: log it, stop all parts, and call ``on_failure``."""
         if self.stopped:
             return
-        if failure.check(MustStopError):
+        if failure.check(DamagedError):
+            _log.error("stopping this member: {reason}", reason=without_advice(failure.getErrorMessage()))
+        elif failure.check(MustStopError):
             _log.error("stopping this member: {reason}", reason=failure.getErrorMessage())
         else:
             _log.failure("stopping this member", failure=failure)
