@@ -36,7 +36,10 @@ def unsettled(world: Any) -> str | None:
         reason = _lags(machine.member, leader) or _has_work(machine)
         if reason:
             return f"{machine.name} {reason}"
-    return world.cast.unfinished() or (why_not_backed_up(world) if world.plan.backups else None)
+    reason = world.cast.unfinished()
+    if not reason and world.plan.backups:
+        reason = why_not_backed_up(world, leader.state.applier.series)
+    return reason
 
 
 def _lags(member: Member, leader: Member) -> str | None:

@@ -34,21 +34,25 @@ def check_restore(world: Any) -> None:
         _restore(world, random.choice(targets))
 
 
-def why_not_backed_up(world: Any) -> str | None:
-    """The reason why the current state cannot be restored yet; None if it can."""
+def why_not_backed_up(world: Any, series: str) -> str | None:
+    """The reason why the current state cannot be restored yet; None if it can.
+
+    Args:
+        series: the current one. It is named only after a wrong clock, which can make a former series look newer.
+    """
     try:
-        revision = _restore(world, Target())
+        revision = _restore(world, Target(), series if world.counts["clock"] else "")
     except BackupError as error:
         return f"the newest moment cannot be restored: {error}"
     return None if revision == world.truth.revision else f"the backups end at revision {revision}"
 
 
-def _restore(world: Any, target: Target) -> int:
+def _restore(world: Any, target: Target, series: str = "") -> int:
     """Returns the restored revision."""
     keys, truth = world.cluster.keys, world.truth
     archive = Archive(SimulatedBucket(world.bucket, world.random), keyring(*keys) if keys else None)
     config, backend = next(iter(world.machines.values())).config, MemoryBackend()
-    restore_moment(archive, target, backend, config)
+    restore_moment(archive, target, backend, config, series)
     loaded = load_state(backend, config)
     index, revision = loaded.applied_meta.index, loaded.store.revision
     world.note("restore", 0, target, index)
