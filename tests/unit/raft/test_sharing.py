@@ -44,6 +44,18 @@ class SharingTests(SynchronousTestCase):
         self.assertTrue(self.search.takes(*learner.outbox.responses))
         self.assertEqual((self.search.promises, self.ask().to), (1, request.to))
 
+    def test_other_messages(self) -> None:
+        """A request is neither a promise nor a vote's rejection, and only the learner that was asked can promise."""
+        request = self.ask()
+        self.assertEqual(
+            [sharing.is_request(request), sharing.is_request(replace(request, context=b""))], [True, False]
+        )
+        self.assertFalse(self.search.takes(request))
+        other = node_of(2)
+        sharing.answer(other, request)
+        self.assertTrue(self.search.takes(*other.outbox.responses))
+        self.assertEqual((request.to, self.search.promises), (3, 0))
+
     def test_only_what_the_log_continues(self) -> None:
         cases = {(1, 1): False, (2, 1): True, (3, 1): True, (3, 2): False, (4, 2): True, (5, 2): False, (5, 0): False}
         for (index, term), expected in cases.items():

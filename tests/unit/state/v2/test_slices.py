@@ -17,7 +17,7 @@ from twistedkv.state.v2 import records, text
 from twistedkv.state.v2.errors import V2Error
 from twistedkv.state.v2.events import V2Event
 from twistedkv.state.v2.large import apply_in_slices, is_large
-from twistedkv.state.v2.nodes import nested
+from twistedkv.state.v2.nodes import Node, nested
 from twistedkv.state.v2.records import record_changes, record_if_many
 from twistedkv.state.v2.requests import ValueSet, apply_request
 from twistedkv.state.v2.tree import V2Store
@@ -111,6 +111,16 @@ class ListingTests(SynchronousTestCase):
             self.assertEqual(nested(directory.list_if_tiny(*options, SLICE)), tree.get("/1/d", True, *options).node)
         for size in (SLICE._replace(items=100), SLICE._replace(bytes=10)):
             self.assertIsNone(directory.list_if_tiny(True, True, size))
+
+    def test_estimated_size_of_a_listing(self) -> None:
+        """A sample stands for all files of a directory. The files below count only if the listing is recursive."""
+        files = {str(number): Node(f"/d/{number}", "v" * 10_000, None, 1, 1, 0) for number in range(500)}
+        directory = Node("/d", "", files, 1, 1, 0)
+        root = Node("/", "", {"d": directory}, 1, 1, 0)
+        size = SLICE._replace(items=50)
+        self.assertApproximates(directory.listing_bytes(False, size), 5_000_000, 250_000)
+        self.assertApproximates(root.listing_bytes(True, size), 5_000_000, 250_000)
+        self.assertLess(root.listing_bytes(False, size), 1_000)
 
     def test_a_snapshot_does_not_disturb_a_listing(self) -> None:
         """The replaced nodes are freed in slices, and a listing still shows them."""
