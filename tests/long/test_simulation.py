@@ -91,7 +91,8 @@ class SabotageTests(SynchronousTestCase):
     def test_a_failed_sync_that_is_retried(self) -> None:
         """A member that continues after a failed sync truncates its log, although the database lacks the entries."""
         text = self.caught(sabotage.RETRIES_A_FAILED_SYNC, faults=("broken database", "kill"), snapshot_count=10)
-        self.assertIn("is too old", text.splitlines()[-1])
+        self.assertIn("does not serve", text.splitlines()[-1])
+        self.assertIn("is too old", text)
 
     def test_a_forgotten_vote(self) -> None:
         """A member that does not store its vote can vote twice in a term if it restarts in between."""
