@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import json
-
 from playwright.sync_api import Page, expect
 
 from tests.console.browser import BrowserCase
@@ -104,7 +102,7 @@ class RestrictedUserTests(MemberConsoleCase, BrowserCase):
         expect(page.get_by_role("treeitem", name="config/")).to_be_visible()
         for _ in range(2):  # the page is idle for 5 s between two of these requests
             page.wait_for_event("response", lambda response: response.url.endswith("/auth/role/get"))
-        entries = [json.loads(line) for line in self.audit.read_text().splitlines()]
+        entries = self.audited(self.audit)
         self.assertEqual([each for each in entries if each["user"] == "alice" and each["result"] != "OK"], [])
 
     def test_order_of_changes(self) -> None:

@@ -121,14 +121,14 @@ class OwnServerTests(BrowserCase):
         ranges = ((b"app/", b"app0"), (b"services/web/", b"services/web0"))
         self.add_users(alice=[Permission(key=key, range_end=end) for key, end in ranges])
         address = self.start_console(f"--user=alice:{PASSWORD}")
-        before = len(log.read_text().splitlines())
+        before = len(self.audited(log))
         page = self.open_page(address)
         expect(page.locator(".bars .label")).to_have_text(["services/web/", "app/"])
         expect(page.locator(".latest .label")).to_have_text(["services/web/a", "app/a"])
         page.get_by_role("link", name="Services", exact=True).click()
         expect(page.locator(".service h2")).to_contain_text(["web"])
         expect(page.locator(".lately li")).to_have_count(1)
-        entries = [json.loads(line) for line in log.read_text().splitlines()[before:]]
+        entries = self.audited(log)[before:]
         self.assertEqual([each for each in entries if each["result"] != "OK"], [])
 
     def test_cluster(self) -> None:

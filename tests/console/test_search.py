@@ -102,4 +102,4 @@ class AuthorTests(MemberConsoleCase, BrowserCase):
         authors = page.locator(".revisions .author")
         expect(authors.first).to_have_text(MARKUP)
         expect(authors.last).not_to_be_empty()  # the name in the certificate
-        self.assertNotIn("History/", self.audit.read_text())
+        self.assertEqual([each for each in self.audited(self.audit) if "History/" in each["method"]], [])

@@ -222,7 +222,7 @@ class UserTests(BrowserCase):
             for _ in range(4):
                 with page.expect_response(last_request):
                     self.return_to(page)
-                lengths.append(len(log.read_text().splitlines()))
+                lengths.append(len(self.audited(log)))
             self.assertEqual(lengths[1], lengths[-1], log.read_text())
 
     def test_commands(self) -> None:

@@ -2,23 +2,27 @@
 
 from __future__ import annotations
 
+import json
 import os
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 from signal import SIGTERM
 from typing import Any, Final
+from uuid import uuid4
 
 from google.protobuf.message import Message
 
 from tests.support.clients.programs import TWISTEDKVCTL, Running
 from tests.support.clients.twistedkvctl import CommandCase, environment_at
 from tests.support.clients.v3 import GrpcioClient
+from tests.support.servers.cluster import until
 from tests.support.servers.processes import ServerProcess, TwistedkvProcess, free_ports
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.auth_pb2 import Permission
 
 PASSWORD: Final = "secret"  # of all users
 CHEAP_PASSWORDS: Final = "--bcrypt-cost=4"
+_MARK: Final = "mark of the test: "  # begins the name of a user who does not exist
 
 
 def start_console(home: Path, server: ServerProcess | None, *options: str) -> tuple[Running, str]:
@@ -85,6 +89,14 @@ class ConsoleCase(CommandCase):
     def act_as(self, user: str) -> None:
         """Make further calls as this user."""
         self.kv.token = self.call(pb.AuthenticateRequest(name=user, password=PASSWORD)).token
+
+    def audited(self, log: Path) -> list[dict[str, Any]]:
+        """The entries of all calls that have ended. The log is written behind, so this waits for a mark in it."""
+        mark = f"{_MARK}{uuid4()}"
+        self.kv.call(pb.AuthenticateRequest(name=mark))
+        until("the mark is in the audit log", lambda: mark in log.read_text())
+        *lines, _line_of_mark = log.read_text().partition(mark)[0].split("\n")
+        return [json.loads(line) for line in lines if _MARK not in line]
 
 
 class MemberConsoleCase(ConsoleCase):

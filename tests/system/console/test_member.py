@@ -11,7 +11,6 @@ from pathlib import Path
 
 from tests.support.console import PASSWORD, MemberConsoleCase
 from tests.support.pki import issue_user_certificate
-from tests.support.servers.cluster import until
 from twistedkv.console.attempts import MAX_FAILURES
 from twistedkv.pb.rpc_pb2 import PutRequest
 
@@ -72,8 +71,7 @@ class CertificateTests(MemberConsoleCase):
         self.enable_authentication()
         cookie = self.log_in(json.dumps({"user": "root", "password": PASSWORD}))
         self.assertEqual(self.request("/ui/v3/kv/put", '{"key": "YQ=="}', cookie=cookie).status, 200)
-        until("the put is in the audit log", lambda: "KV/Put" in self.audit.read_text())  # it is written behind
-        entry = json.loads(self.audit.read_text().splitlines()[-1])
+        entry = self.audited(self.audit)[-1]
         self.assertEqual((entry["user"], entry["method"], entry["keys"]), ("root", "KV/Put", ["a"]))
         self.assertRegex(entry["address"], r"127\.0\.0\.1:[1-9]")
 
