@@ -21,12 +21,12 @@ from tests.support.httpfakes import PEER, FakeTransport, Wire, request
 from tests.support.peernet import CLUSTER, Network
 from tests.support.services import ServingMember
 from twistedkv.api.http.jsonpb import from_json, to_json
-from twistedkv.cli.keyspace.timeparse import parse_time, time_text
 from twistedkv.client.kv.instances import Instance
 from twistedkv.config.invitations import Token
 from twistedkv.config.urls import Url
 from twistedkv.gocompat.jsonparse import JSONError
 from twistedkv.keyspace.records import RecordError, read_records
+from twistedkv.keyspace.timeparse import parse_time, time_text
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.certificates_pb2 import Invitation
 from twistedkv.protocols.http1.bodies import LAST_CHUNK, InvalidDataError, chunk

@@ -152,7 +152,7 @@ class ServingMember:
             renew=lambda: None,
             share=lambda: succeed(None),
         )
-        table = all_methods(
+        self.table = table = all_methods(
             member,
             access=self.access,
             max_txn_ops=member.config.max_txn_ops,

@@ -1,7 +1,9 @@
 """Identifies callers and checks their permissions, while authentication is enabled.
 
-A client is identified by the token in its metadata. Without one, the common name of its certificate is the user, if
-``--client-cert-auth`` is set or the user was invited. etcd ignores certificates of clients of the JSON gateway, because
+A client is identified by the token in its metadata, or in the HTTP API by its password. Without either, the common name
+of its certificate is the user, if ``--client-cert-auth`` is set or the user was invited.
+
+etcd ignores certificates of clients of the JSON gateway, because
 its gateway connects to the server with a certificate of its own. Ours calls the services directly, so the certificate
 is always the client's.
 
@@ -20,9 +22,9 @@ from typing import Final
 
 from twisted.internet.interfaces import IDelayedCall
 
-from twistedkv.errors import InvalidAuthTokenError, KVError, UserEmptyError
+from twistedkv.errors import AuthFailedError, InvalidAuthTokenError, KVError, UserEmptyError
 from twistedkv.pb.methods import Access
-from twistedkv.protocols.rpc import Call, Handler, Peer, ServerMethod
+from twistedkv.protocols.rpc import Call, Handler, Login, Peer, ServerMethod
 from twistedkv.protocols.tls.issued import names_its_user
 from twistedkv.server.auth.earlycalls import EarlyCalls, WhenApplied
 from twistedkv.server.auth.tokens import Tokens
@@ -50,7 +52,7 @@ class AccessControl:
         self.early_calls = EarlyCalls(self.applier, self.when_applied, self.call_later)
         # Recent callers, by the header with the token, or else by the connection. This avoids verifying the signature
         # of a token for each call. Entries are short-lived, because tokens expire.
-        self._callers: dict[str | Peer, Caller] = {}
+        self._callers: dict[str | Login | Peer, Caller] = {}
         self._forgetting: IDelayedCall | None = None  # runs while there are any
         self._store.on_changed.append(self._callers.clear)
 
@@ -131,17 +133,23 @@ class AccessControl:
                 call.fail(error)
 
     def _caller(self, call: Call) -> Caller:
+        credentials = call.head.credentials
+        if isinstance(credentials, Login):
+            found = self._store.find(credentials.user)
+            if found is None or found.password != credentials.password_hash:
+                raise AuthFailedError
+            return self._remember(credentials, Caller(credentials.user, self._store.revision))
         token = token_of(call)
         if token:
             caller = self.tokens.owner(token, self._store.revision)
             if caller is None:
                 raise InvalidAuthTokenError
-            return self._remember(call.head.credentials, caller)
+            return self._remember(credentials, caller)
         peer = call.peer
         user = peer.user or (peer.common_name if self.by_certificate or names_its_user(peer.certificate) else None)
         return self._remember(call.peer, Caller(user, self._store.revision)) if user else NOBODY
 
-    def _remember(self, credentials: str | Peer, caller: Caller) -> Caller:
+    def _remember(self, credentials: str | Login | Peer, caller: Caller) -> Caller:
         if caller.user:
             self._callers[credentials] = identified(*caller)
             if self._forgetting is None:
@@ -155,7 +163,8 @@ class AccessControl:
 
 def token_of(call: Call) -> str:
     """The token in a call's headers; empty if there is none."""
-    return call.head.credentials.removeprefix("Bearer ")
+    credentials = call.head.credentials
+    return credentials.removeprefix("Bearer ") if isinstance(credentials, str) else ""
 
 
 def _index_of(token: str) -> int:

@@ -162,6 +162,7 @@ class Config:
         "Set SO_REUSEPORT, so that several processes of the same user can listen on the same port. Replicas can share "
         "a client port in this way; a replica never shares its peer port.",
     )
+    enable_http_api: bool = _member(types.BOOL, "Serve the HTTP API, under /kv/ on the client URLs.", default="true")
     enable_grpc_gateway: bool = _member(types.BOOL, "Serve the JSON gateway.", default="true")
     enable_v2: bool = _member(types.BOOL, "Accept v2 API requests, under /v2 on the client URLs.", default="true")
     enable_ui: bool = _member(
@@ -170,7 +171,9 @@ class Config:
         "user name and password, and need no client certificate.",
     )
     cors: tuple[str, ...] = _member(
-        types.ORIGINS, "Origins that may send cross-origin requests (CORS); * allows all.", default="*"
+        types.ORIGINS,
+        "Origins that may send cross-origin requests (CORS). * allows all for etcd's APIs, but none for the HTTP API.",
+        default="*",
     )
     host_whitelist: tuple[str, ...] = _member(
         types.NAMES, "Host names accepted in HTTP requests without TLS; * or an empty value allows all.", default="*"

@@ -16,10 +16,11 @@ from typing import Final, NamedTuple, Protocol
 from twistedkv.protocols.rpc import Peer
 
 MEASURED_BYTES: Final = 2048  # Go's server sets Content-Length for bodies up to this size; net/http/server.go
+MAX_DISCARDED_BYTES: Final = 256 << 10  # longest unused body that is read to keep the connection; from the same source
 
-
-# A valid request target: "*", or a path without malformed escapes, optionally with a query.
-TARGET: Final = re.compile(r"\*|/(?:[^%?]++|%[0-9A-Fa-f]{2})*+(?:\?.*)?", re.DOTALL)
+# A valid request target: "*", or a path without malformed escapes, optionally with a query. The HTTP API under /kv/
+# gets its malformed escapes, too, because it explains them to the client.
+TARGET: Final = re.compile(r"\*|/kv/.*|/(?:[^%?]++|%[0-9A-Fa-f]{2})*+(?:\?.*)?", re.DOTALL)
 
 
 class RequestHead(NamedTuple):
@@ -172,6 +173,11 @@ class Route(NamedTuple):
     limit_bytes: int  # maximum size of the request body
     too_long: Callable[[int], Answer] | None  # the response to a longer body; None: ignore the body
     at_head: bool = False  # HTTP/1.1 calls the responder when the head has arrived, without the body
+
+
+def bodiless(responder: Responder, fields: Fields) -> Route:
+    """The route of requests whose body is not used."""
+    return Route(responder, fields, MAX_DISCARDED_BYTES, None)
 
 
 class Site(Protocol):

@@ -17,6 +17,14 @@ from twistedkv.pb.rpc_pb2 import RangeRequest
 from twistedkv.state.auth.caller import NOBODY, Caller
 
 _REQUIRE_LEADER: Final = ("hasleader", "true")  # metadata; etcd api/v3rpc/rpctypes/metadatafields.go
+NEEDS_LEADER: Final[Mapping[str, str]] = dict([_REQUIRE_LEADER])  # the metadata of a call that has nothing else
+
+
+class Login(NamedTuple):
+    """A user whose password the transport has checked. It is valid while the user has this hash of a password."""
+
+    user: str
+    password_hash: bytes
 
 
 class Head(NamedTuple):
@@ -25,7 +33,7 @@ class Head(NamedTuple):
     path: str
     metadata: Mapping[str, str]  # lower-case names; without pseudo headers and those of the transport
     timeout_s: float | None  # from grpc-timeout
-    credentials: str = ""  # the header with the caller's token, as it was sent
+    credentials: str | Login = ""  # the header with the caller's token, as it was sent, or a checked password
 
     @classmethod
     def of(cls, path: str, metadata: Mapping[str, str], timeout_s: float | None = None) -> Head:

@@ -62,7 +62,7 @@ class Lessor:
         self.revoked = 0
         self._on_granted: Callable[[GrantedLease], None] = lambda lease: None
         self._on_revoked: Callable[[GrantedLease], None] = self._on_granted
-        self._min_ttl_s = min_ttl_s
+        self.min_ttl_s = min_ttl_s
         self._leases = {lease.id: lease for lease in leases}
 
     def subscribe(self, on_granted: Callable[[GrantedLease], None], on_revoked: Callable[[GrantedLease], None]) -> None:
@@ -102,7 +102,7 @@ class Lessor:
             raise LeaseTTLTooLargeError
         if lease_id in self._leases:
             raise LeaseExistsError
-        lease = self._leases[lease_id] = GrantedLease(lease_id, max(ttl_s, self._min_ttl_s))
+        lease = self._leases[lease_id] = GrantedLease(lease_id, max(ttl_s, self.min_ttl_s))
         self.granted += 1
         self._on_granted(lease)
         return lease

@@ -1,6 +1,7 @@
-"""Routes HTTP requests to the JSON gateway, the v2 API, or the endpoints for health, version and metrics.
+"""Routes requests to the HTTP API, the JSON gateway, the v2 API, or the endpoints for health, version and metrics.
 
-Before that, it checks host and origin like etcd, and redirects paths that are not clean (``//``, ``..``).
+Before that, it checks host and origin like etcd, and redirects paths that are not clean (``//``, ``..``). The HTTP API
+has its own rules for origins, and its paths are never cleaned.
 
 Sources: etcd 3.5 ``server/embed/serve.go``, accessController; Go's ``net/http`` ServeMux for clean paths, and
 ``net/url/url.go`` for their encoding; the responses of etcd 3.5.33.
@@ -21,6 +22,7 @@ from twisted.python.failure import Failure
 
 from twistedkv.api.http.endpoints import Query
 from twistedkv.api.http.gateway import PREFIXES, Gateway
+from twistedkv.api.rest.site import RestSite, is_api_path
 from twistedkv.api.v2.site import MAX_BODY_BYTES, V2Site
 from twistedkv.gocompat.words import quote as go_quote
 from twistedkv.protocols.http import (
@@ -34,16 +36,15 @@ from twistedkv.protocols.http import (
     Fixed,
     Outlet,
     RequestHead,
-    Responder,
     Route,
     Site,
+    bodiless,
     error_text,
     field_of,
 )
 from twistedkv.protocols.rpc import Peer
 
 CONSOLE_PATH: Final = "/ui"
-MAX_DISCARDED_BYTES: Final = 256 << 10  # longest unused body that is read to keep the connection; Go net/http/server.go
 
 _UNESCAPED: Final = "$&+,/:;=@"  # in a path, besides letters, digits and "-_.~"; Go net/url/url.go, shouldEscape
 _NOT_ASCII: Final = re.compile(r"[\x80-\xff]")
@@ -112,6 +113,7 @@ class HTTPSite:
         gateway: answers ``/v3/...``; None if this port has no gateway.
         v2: answers ``/v2/...``; None if this port has no v2 API.
         console: answers ``/ui/...``; None if this port has no console.
+        rest: answers ``/kv/...``, ``/txn`` and ``/openapi.json``; None if this port has no HTTP API.
         rules: allowed hosts and origins. None allows every host but sends no CORS fields, like etcd's metrics port.
     """
 
@@ -121,6 +123,7 @@ class HTTPSite:
     v2: V2Site | None = None
     rules: AccessRules | None = None
     console: Site | None = None
+    rest: RestSite | None = None
 
     def __post_init__(self) -> None:
         self.date = DateField(self.wall_s).value
@@ -128,44 +131,42 @@ class HTTPSite:
     def find(self, head: RequestHead, secure: bool) -> Route:
         """Find the route of a request; ``secure`` if the connection uses TLS."""
         method, cors = head.method, NO_FIELDS
+        path, _, query = head.target.partition("?")
+        if self.rules is not None and not secure and (refusal := self.rules.refusal_of(head.host)):
+            return bodiless(Fixed(refusal), NO_FIELDS)
+        if self.rest is not None and is_api_path(path):
+            return self.rest.find(head, path, query)
         if self.rules is not None:
-            if not secure and (refusal := self.rules.refusal_of(head.host)):
-                return _bodiless(Fixed(refusal), NO_FIELDS)
             if self.console is not None and head.target.startswith(CONSOLE_PATH):
                 return self.console.find(head, secure)
             cors = self.rules.cors(head)
             if method == "OPTIONS":
-                return _bodiless(_OPTIONS, cors)
-        path, _, query = head.target.partition("?")
+                return bodiless(_OPTIONS, cors)
         if "%" in path or not path.isascii():
             path = unquote_to_bytes(path.encode("latin-1")).decode("utf-8", "surrogateescape")
         if "//" in path or "/." in path or path == "/v3":  # otherwise it is clean
             clean = _clean(path)
             if clean != path and method != "CONNECT":
-                return _bodiless(Fixed(_redirection(head, clean)), cors)
+                return bodiless(Fixed(_redirection(head, clean)), cors)
         if self.gateway is not None and path.startswith(PREFIXES):
             responder = self.gateway.find("POST" if head.wants_websocket else method, path, head.fields)
             if head.wants_websocket:
                 from twistedkv.api.http.websocket import Handshake  # rarely used, so only loaded when needed
 
-                return _bodiless(Handshake(responder, head), cors)
+                return bodiless(Handshake(responder, head), cors)
             if isinstance(responder, Fixed):
-                return _bodiless(responder, cors)
+                return bodiless(responder, cors)
             return Route(responder, cors, self.gateway.max_body_bytes, self.gateway.too_long)
         if self.v2 is not None and path.startswith("/v2/"):
             responder = self.v2.find(method, path, query, head.fields)
             if self.v2.reads_body(method, path, head.fields):
                 too_long = self.v2.too_long
                 return Route(responder, cors, MAX_BODY_BYTES, lambda _: too_long)
-            return _bodiless(responder, cors)
+            return bodiless(responder, cors)
         if self.endpoints is None:
-            return _bodiless(Fixed(PAGE_NOT_FOUND), cors)
+            return bodiless(Fixed(PAGE_NOT_FOUND), cors)
         parameters = parse_qs(query, keep_blank_values=True)
-        return _bodiless(_Endpoint(self.endpoints, method, path, parameters), cors)
-
-
-def _bodiless(responder: Responder, fields: Fields) -> Route:
-    return Route(responder, fields, MAX_DISCARDED_BYTES, None)
+        return bodiless(_Endpoint(self.endpoints, method, path, parameters), cors)
 
 
 class _Endpoint(NamedTuple):

@@ -198,8 +198,7 @@ class WebSocket:
             return
         if first is not None:
             gateway, method, head = responder
-            credentials = self._token or head.credentials
-            head = Head.of(head.path, {"authorization": credentials} if credentials else {})
+            head = Head(head.path, {}, None, self._token or head.credentials)
             self._call = gateway.call(method, head, self._peer, b"", self, chain([first], requests))
 
     def _answer_ping(self) -> None:

@@ -1,4 +1,4 @@
-"""The service that serves a member's APIs on the client ports: gRPC, JSON, v2, health, metrics and the console."""
+"""The service that serves a member's APIs, its health, its metrics and its console on the client ports."""
 
 from __future__ import annotations
 
@@ -16,6 +16,7 @@ from twistedkv.api.http.endpoints import Endpoints, MonitoringEndpoints
 from twistedkv.api.http.health import MemberHealth
 from twistedkv.api.http.site import AccessRules, HTTPSite
 from twistedkv.api.interceptor import Interceptor
+from twistedkv.api.rest.builder import RestAPI
 from twistedkv.api.services.builder import all_methods
 from twistedkv.api.services.history import FindAuthors
 from twistedkv.api.v2.site import v2_site
@@ -84,6 +85,15 @@ class ClientPortsService(Service):
             certificates=certificates,
             find_authors=find_authors,
         )
+        self._observer: CallObserver = audit or member.metrics
+        self._rest = RestAPI(
+            member,
+            table=self._table,
+            observer=self._observer,
+            access=self._access,
+            passwords=self._passwords,
+            log_failure=log_failure,
+        )
         election_s = config.election_timeout_ms / 1000
         self._interceptor = Interceptor(self._table, member, self._access, reactor.callLater, election_s, log_failure)
 
@@ -92,6 +102,7 @@ class ClientPortsService(Service):
         super().startService()
         self._threads.start()
         self._interceptor.start()
+        self._rest.start()
         self._serve()
         config = self._member.config
         for what, urls in (
@@ -105,17 +116,18 @@ class ClientPortsService(Service):
     def stopService(self) -> Deferred[Any]:
         """Close the ports. The Deferred fires when the open calls have ended, or were aborted after a second."""
         super().stopService()
+        self._rest.end_polls()
         return self.ports.stop().addCallback(self._drained)
 
     def _drained(self, _: object) -> None:
         self._end_sessions()
+        self._rest.stop()
         self._interceptor.stop()
         self._threads.stop()
 
     def _serve(self) -> None:
-        member, audit = self._member, self._audit
+        member, audit, observer = self._member, self._audit, self._observer
         config, metrics, wall_s = member.config, member.metrics, member.host.wall_s
-        observer: CallObserver = audit or metrics
         metrics.count_calls_of(self._table.by_path.values())
         gateway = self.ports.gateway(self._table, observer) if config.enable_grpc_gateway else None
         v2 = None
@@ -125,7 +137,8 @@ class ClientPortsService(Service):
         health = MemberHealth(member)
         rules = AccessRules(frozenset(config.cors), frozenset(config.host_whitelist))
         console = self._console() if config.enable_ui else None
-        site = HTTPSite(Endpoints(health, metrics.exposition, metrics), wall_s, gateway, v2, rules, console)
+        rest = self._rest.site if config.enable_http_api else None
+        site = HTTPSite(Endpoints(health, metrics.exposition, metrics), wall_s, gateway, v2, rules, console, rest)
         monitoring = HTTPSite(MonitoringEndpoints(health, metrics.exposition, metrics), wall_s)
         self.ports.serve(self._table, site, monitoring, observer, console)
 

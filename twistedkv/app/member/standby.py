@@ -18,6 +18,8 @@ from twisted.internet.task import deferLater
 from twisted.logger import Logger
 
 from twistedkv.api.http.site import HTTPSite
+from twistedkv.api.rest.origins import Origins
+from twistedkv.api.rest.site import NoResources, RestSite
 from twistedkv.api.standby import StandbyEndpoints, refused_methods
 from twistedkv.app.data.preloader import KeyPreloader
 from twistedkv.app.data.urls import without_password
@@ -25,6 +27,7 @@ from twistedkv.app.data.wal import wal_database
 from twistedkv.app.member.ports import ClientPorts
 from twistedkv.app.pki.files.directory import CertificateFileError
 from twistedkv.config.options import Config
+from twistedkv.errors import NotServingError
 from twistedkv.reactor import Reactor
 from twistedkv.server.metrics.metrics import Metrics
 from twistedkv.server.persistence.worker import StorageWorker
@@ -123,9 +126,10 @@ class StandbyService(Service):
         self._following.startService()
         self.preloader = KeyPreloader(self._replica, StorageWorker(self._reactor, "preloader"), self._reactor)
         self.preloader.start()
-        ports, methods, metrics = self._ports, refused_methods(), self._metrics
+        config, ports, methods, metrics = self._config, self._ports, refused_methods(), self._metrics
         endpoints = StandbyEndpoints(lambda: self._standby.reason, metrics.exposition)
-        site = HTTPSite(endpoints, ports.wall_s, ports.gateway(methods, metrics))
+        rest = RestSite(Origins(config.cors), NoResources(NotServingError())) if config.enable_http_api else None
+        site = HTTPSite(endpoints, ports.wall_s, ports.gateway(methods, metrics), rest=rest)
         ports.serve(methods, site, site, metrics)
         self._on_waiting()
 

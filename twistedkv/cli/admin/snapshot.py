@@ -350,7 +350,7 @@ def _token_for(token: str, restored: Restored) -> str:
 
 
 def _time_ms(text: str) -> int:
-    from twistedkv.cli.keyspace.timeparse import parse_time
+    from twistedkv.keyspace.timeparse import parse_time
 
     try:
         return int(parse_time(text, datetime.now(UTC)).timestamp() * 1000)

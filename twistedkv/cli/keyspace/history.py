@@ -15,13 +15,13 @@ from twistedkv.admin.authors import MAX_REVISIONS, known_authors
 from twistedkv.cli.command import Command, settings
 from twistedkv.cli.completion import complete_key
 from twistedkv.cli.keyspace.diff import VALUE_WIDTH, shortened, value_changes
-from twistedkv.cli.keyspace.timeparse import time_text
 from twistedkv.cli.output import json_array, write_lines
 from twistedkv.cli.session import run_connected
 from twistedkv.cli.terminal import printable, progress, show_table, styled
 from twistedkv.client.kv.history import KeyHistory, KeyRevision
 from twistedkv.client.kv.times import known_times
 from twistedkv.client.transport.channel import Channel
+from twistedkv.keyspace.timeparse import time_text
 
 _TITLES: Final = ("REVISION", "TIME", "CHANGE", "VERSION", "AUTHOR", "VALUE")
 _OPTIONAL: Final = (1, 4)  # indexes in the titles

@@ -17,7 +17,6 @@ from twistedkv.cli.keyspace.copying import LEASE_ADVICE
 from twistedkv.cli.keyspace.diff import difference_lines
 from twistedkv.cli.keyspace.revisions import parse_point, resolve_point
 from twistedkv.cli.keyspace.scan import Scan
-from twistedkv.cli.keyspace.timeparse import time_text
 from twistedkv.cli.output import write_lines
 from twistedkv.cli.session import connected
 from twistedkv.cli.terminal import key_count, progress, prompting
@@ -26,6 +25,7 @@ from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import Code, RPCError
 from twistedkv.keyspace.comparing import differences
 from twistedkv.keyspace.reverting import Reversal
+from twistedkv.keyspace.timeparse import time_text
 
 _NO_KEY: Final = "The key does not exist, and did not exist then. To revert all keys that start with it, add --prefix."
 _NO_PREFIX: Final = "Nothing to revert: no key starts with this prefix, and none did then."

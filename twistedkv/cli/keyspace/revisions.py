@@ -6,11 +6,11 @@ from datetime import UTC, datetime
 from typing import Final
 
 from twistedkv.cli.failures import CommandError, Status
-from twistedkv.cli.keyspace.timeparse import parse_time, time_text
 from twistedkv.client.kv.history import oldest_revision
 from twistedkv.client.kv.times import NoTimesError, TooEarlyError, known_times, revision_at
 from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import CompactedError
+from twistedkv.keyspace.timeparse import parse_time, time_text
 
 _NO_TIMES: Final = "this server does not know when its revisions were reached; use a revision instead of a time"
 _MAX_DIGITS: Final = 18  # of a revision, which has 64 bits

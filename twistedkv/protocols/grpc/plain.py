@@ -8,6 +8,7 @@ from typing import Any, Final
 
 from twistedkv.protocols.grpc.heads import PlainRequest
 from twistedkv.protocols.http import UNBUFFERED, Answer, Fields, error_text
+from twistedkv.protocols.http1.bodies import BODILESS
 from twistedkv.protocols.http2.frames import ErrorCode, StreamError
 from twistedkv.protocols.http2.hpack import encode_block
 from twistedkv.protocols.http2.server import ServerConnection
@@ -121,7 +122,7 @@ class PlainStream(Stream):
         size = sum(map(len, parts)) if parts else len(body)
         if status >= 400:
             self._connection.count_refused(self._size)
-        length = b"%d" % size if measured and status != 204 else b""  # RFC 9110 §8.6
+        length = b"%d" % size if measured and status not in BODILESS else b""  # RFC 9110 §8.6
         block = self._opening(status, fields, length)
         if size and self._head.method != "HEAD":
             self._connection.flow.send_headers(self.stream_id, block, 0)
@@ -165,7 +166,7 @@ class PlainStream(Stream):
 
     def _opening(self, status: int, fields: Fields, length: bytes = b"") -> bytes:
         """The header block of a response; ``length`` is the body's, or empty if unknown."""
-        block = _encoded(status, self._route.fields.block, fields.block)
+        block = _encoded_start(status, self._route.fields.block) + _encoded(fields.block)
         if length:
             block += encode_block(((b"content-length", length),))
         return block + encode_block(((b"date", self._date()),))
@@ -189,8 +190,12 @@ class PlainStream(Stream):
         self._held_bytes = 0
 
 
+@lru_cache(64)  # apart from a response's own fields, which may differ each time
+def _encoded_start(status: int, block: bytes) -> bytes:
+    return encode_block([(b":status", b"%d" % status)]) + _encoded(block)
+
+
 @lru_cache(256)
-def _encoded(status: int, *blocks: bytes) -> bytes:
-    """Encode a status and header fields, with lower-case names as HTTP/2 requires."""
-    pairs = [(name.lower(), value) for block in blocks for name, value in Fields.of(block).pairs]
-    return encode_block([(b":status", b"%d" % status), *pairs])
+def _encoded(block: bytes) -> bytes:
+    """Encode header fields, with lower-case names as HTTP/2 requires."""
+    return encode_block((name.lower(), value) for name, value in Fields.of(block).pairs)

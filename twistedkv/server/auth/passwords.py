@@ -113,9 +113,7 @@ class Passwords:
         """
         against = self._dummy if password_hash is None else password_hash
         digest = self._digest(user, password, against)
-        remembered = self._right.get(user)
-        if remembered is not None and hmac.compare_digest(remembered, digest):
-            self._right.move_to_end(user)
+        if self._is_cached(user, digest):
             return True
         is_running = digest in self._asked  # another connection has started the same check
         caller_bytes = _CALLER_BYTES + _COPIES * (len(user) + len(password))
@@ -127,6 +125,17 @@ class Passwords:
         if not is_running:
             self._enqueue(user, digest, password[:_MAX_BYTES], against)
         return answer
+
+    def remembers(self, user: str, password: bytes, password_hash: str) -> bool:
+        """Whether :meth:`check` would return True at once. This starts no check."""
+        return self._is_cached(user, self._digest(user, password, password_hash))
+
+    def _is_cached(self, user: str, digest: bytes) -> bool:
+        remembered = self._right.get(user)
+        if remembered is None or not hmac.compare_digest(remembered, digest):
+            return False
+        self._right.move_to_end(user)
+        return True
 
     @property
     def _is_queue_full(self) -> bool:

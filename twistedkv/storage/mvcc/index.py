@@ -97,6 +97,17 @@ class KeyIndex:
         (first, start), (last, end) = self._bounds(key, range_end)
         return sum(self._sizes[first:last]) - start + end
 
+    def digest(self, key: bytes, range_end: bytes) -> tuple[int, int]:
+        """The number of keys in a range, and the sum of their packed revisions.
+
+        Two states of a store have equal digests only if they have equal keys in the range: the later state has as
+        many keys only if it has a new revision for each one that it lacks, and each new revision is higher.
+        """
+        (first, start), (last, end) = self._bounds(key, range_end)
+        before = sum(self.chunks[first].numbers[REVISION : start * WIDTH : WIDTH])
+        after = sum(self.chunks[last].numbers[REVISION : end * WIDTH : WIDTH])
+        return sum(self._sizes[first:last]) - start + end, sum(self._sums[first:last]) - before + after
+
     def span(self, key: bytes, range_end: bytes, limit: int = 0) -> list[Chunk]:
         """The keys of a range as they are now, whatever changes later; at most ``limit`` unless it is 0."""
         first, last = self._limited_bounds(key, range_end, limit)

@@ -107,6 +107,13 @@ class Store:
         # The open transaction can still change its revision, so its totals must not be remembered.
         return self._select(request, chunks, self.index.count(key, range_end), 0 if self._sub else current)
 
+    def check_readable(self, revision: int) -> None:
+        """Raise FutureRevisionError or CompactedError unless this revision can be read."""
+        if revision > self.revision:
+            raise FutureRevisionError
+        if revision < self.compacted:
+            raise CompactedError
+
     def frozen(self, ranges: Iterable[RangeRequest]) -> Store:
         """A copy for reading inside these ranges at the current revision. It keeps their replaced pairs in memory."""
         index = self.index.frozen_within((each.key, each.range_end) for each in ranges)

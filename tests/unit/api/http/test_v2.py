@@ -11,9 +11,9 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.cputime import cpu_seconds
 from tests.support.httpfakes import FORM, GET, PEER, Wire, parse, put, request
-from twistedkv.api.http.site import MAX_DISCARDED_BYTES, AccessRules
+from twistedkv.api.http.site import AccessRules
 from twistedkv.gocompat.forms import MAX_BODY_BYTES
-from twistedkv.protocols.http import NO_FIELDS, Answer
+from twistedkv.protocols.http import MAX_DISCARDED_BYTES, NO_FIELDS, Answer
 from twistedkv.protocols.http1.bodies import LAST_CHUNK
 from twistedkv.protocols.http1.heads import parse_head
 from twistedkv.protocols.http1.responses import encode_response

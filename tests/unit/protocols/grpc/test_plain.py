@@ -11,11 +11,12 @@ import h2.settings
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.httpfakes import MAX_MESSAGE_BYTES, PEER, Wire, parse, request
-from twistedkv.api.http.site import MAX_DISCARDED_BYTES, AccessRules
+from twistedkv.api.http.site import AccessRules
 from twistedkv.api.v2.site import V2Site
 from twistedkv.gocompat.forms import FORM_TYPE
 from twistedkv.pb import rpc_pb2
 from twistedkv.protocols.grpc.server import GrpcServerConnection
+from twistedkv.protocols.http import MAX_DISCARDED_BYTES
 from twistedkv.protocols.http2.frames import ErrorCode, rst_stream
 from twistedkv.protocols.http2.limits import Limits
 from twistedkv.protocols.httpserver import REFUSAL_DELAY_S

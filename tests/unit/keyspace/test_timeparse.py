@@ -10,7 +10,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
-from twistedkv.cli.keyspace.timeparse import parse_time, time_text
+from twistedkv.keyspace.timeparse import parse_time, time_text
 
 
 class TimeTests(SynchronousTestCase):

@@ -7,7 +7,7 @@
     day      = "today" | "yesterday" | YYYY-MM-DD
     clock    = HH:MM[:SS] ["Z" | "UTC" | (+|-)HH[:MM]]
 
-A duration counts back from now. A day alone is its first second. Without a zone, a time is local.
+A duration counts back from now. A day alone is its first second. Without a zone, a time is local by default.
 """
 
 from __future__ import annotations
@@ -31,25 +31,31 @@ _DATE_AND_CLOCK: Final = re.compile(
 )
 
 
-def parse_time(text: str, now: datetime) -> datetime:
+class FutureTimeError(ValueError):
+    """A time is valid, but has not come yet."""
+
+
+def parse_time(text: str, now: datetime, default_zone: timezone | None = None) -> datetime:
     """The time that ``text`` means.
 
     Args:
         now: with a time zone.
+        default_zone: of a time that has none; None for the local one.
 
     Raises:
         ValueError: with a message for the user; ``text`` is not a time, or is in the future.
     """
     words = " ".join(text.lower().split())
     try:
-        found = now if words == "now" else _parse_duration(words, now) or _parse_date_and_clock(words, now)
+        found = now if words == "now" else _parse_duration(words, now)
+        found = found or _parse_date_and_clock(words, now, default_zone)
         is_past = found is None or found <= now
     except (ValueError, OverflowError):  # such as 2026-02-30, 25:00 and 999999 weeks ago
         found = None
     if found is None:
         raise ValueError(f"{text!r} is not a time such as {TIME_EXAMPLES}")
     if not is_past:
-        raise ValueError(f"{text!r} is in the future; use a past time such as {TIME_EXAMPLES}")
+        raise FutureTimeError(f"{text!r} is in the future; use a past time such as {TIME_EXAMPLES}")
     return found
 
 
@@ -73,12 +79,12 @@ def _parse_duration(words: str, now: datetime) -> datetime | None:
     return now - timedelta(seconds=seconds) if at and words[at:] in ("", "ago") else None
 
 
-def _parse_date_and_clock(words: str, now: datetime) -> datetime | None:
+def _parse_date_and_clock(words: str, now: datetime, default_zone: timezone | None) -> datetime | None:
     match = _DATE_AND_CLOCK.fullmatch(words)
     if match is None or not words:
         return None
     day, hour, minute, second, zone = match.groups()
-    offset = _zone(zone)
+    offset = _zone(zone) or default_zone
     date = now.astimezone(offset).date()  # also of "today" where the zone is
     if day == "yesterday":
         date -= timedelta(days=1)

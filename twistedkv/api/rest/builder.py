@@ -1,0 +1,89 @@
+"""Builds the HTTP API of a member, and gives each of its parts what that needs of the member."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+
+from twistedkv.api.access import AccessControl
+from twistedkv.api.interceptor import LEADERLESS_TIMEOUTS
+from twistedkv.api.rest.directories import Directories
+from twistedkv.api.rest.exchange import Services
+from twistedkv.api.rest.keys import Keys
+from twistedkv.api.rest.leases import Leases
+from twistedkv.api.rest.origins import Origins
+from twistedkv.api.rest.past import Past
+from twistedkv.api.rest.polls import Polls
+from twistedkv.api.rest.site import Resources, RestSite
+from twistedkv.api.rest.streams import Streams
+from twistedkv.api.rest.transactions import Transactions
+from twistedkv.api.services.builder import reader_of
+from twistedkv.protocols.rpc import CallObserver, MethodTable
+from twistedkv.protocols.status import LogFailure
+from twistedkv.server.auth.passwords import Passwords
+from twistedkv.server.member import Member
+
+
+class RestAPI:
+    """The HTTP API of one member, from :meth:`start` to :meth:`stop`.
+
+    Args:
+        table: the member's methods, with their checks.
+        observer: counts and audits the calls that the requests make.
+    """
+
+    def __init__(
+        self,
+        member: Member,
+        *,
+        table: MethodTable,
+        observer: CallObserver,
+        access: AccessControl,
+        passwords: Passwords,
+        log_failure: LogFailure,
+    ) -> None:
+        applier, config, clock = member.state.applier, member.config, member.reactor
+        store, past = applier.store, Past(member.host.wall_s)
+        self._member = member
+        self._access = access
+        self._slicer = replace(member.host.slicer)  # the member's own work must not wait for thousands of clients
+        self._stop_observing: Callable[[], None] | None = None
+        self.polls = Polls(
+            hub=member.requests.hub,
+            clock=clock,
+            slicer=self._slicer,
+            has_leader=lambda: member.has_usable_leader,
+            leaderless_s=LEADERLESS_TIMEOUTS * config.election_timeout_ms / 1000,
+            log_failure=log_failure,
+        )
+        leases = Leases(lessor=applier.lessor, new_id=member.requests.ids.next_lease)
+        resources = Resources(
+            services=Services(
+                table=table, observer=observer, auth=applier.auth, passwords=passwords, log_failure=log_failure
+            ),
+            keys=Keys(store=store, leases=leases, past=past),
+            directories=Directories(store=store, reader=reader_of(member, access.identify), past=past),
+            polls=self.polls,
+            streams=Streams(store=store, past=past, clock=clock, slicer=self._slicer),
+            transactions=Transactions(max_ops=config.max_txn_ops, slicer=self._slicer),
+            max_request_bytes=config.max_request_bytes,
+        )
+        self.site = RestSite(Origins(config.cors), resources)
+
+    def start(self) -> None:
+        """Begin to follow the leader, and the users and roles."""
+        self._stop_observing = self._member.reactions.observe_leader(self.polls.leader_changed)
+        self._access.changes.append(self.polls.auth_changed)
+
+    def end_polls(self) -> None:
+        """Answer the long polls, before the ports close. Their clients would otherwise lose their connections."""
+        self.polls.stop()
+
+    def stop(self) -> None:
+        """End all work, after the ports have closed. May be called twice."""
+        self.polls.stop()
+        self._slicer.stop()
+        if self._stop_observing is not None:
+            self._stop_observing()
+            self._stop_observing = None
+            self._access.changes.remove(self.polls.auth_changed)

@@ -1,0 +1,84 @@
+"""Entity tags, and the conditions ``If-Match`` and ``If-None-Match``. Source: RFC 9110 §8.8.3 and §13."""
+
+from __future__ import annotations
+
+import re
+from typing import Final, NamedTuple
+
+from twistedkv.api.rest.problems import Kind, Problem, invalid, quoted
+
+ABSENT: Final = "0"  # the tag of a key that does not exist; only a long poll can match it
+ANY: Final = "*"
+MAX_TAGS: Final = 32  # in one field
+
+# A tag without quotes is accepted, because a shell removes them so easily.
+_ELEMENT: Final = re.compile(r'[ \t]*(?:(?P<weak>W/)?"(?P<tag>[^"]*)"|(?P<bare>[^\s",]*))[ \t]*(?:,|\Z)')
+
+
+class Conditions(NamedTuple):
+    """The tags of each field, without quotes; None if the request does not have the field."""
+
+    match: tuple[str, ...] | None = None
+    none_match: tuple[str, ...] | None = None
+
+    def check_match(self, tag: str) -> None:
+        """Raise a Problem unless the state with this tag passes ``If-Match``."""
+        if self.match is not None and not (tag != ABSENT and (tag in self.match or ANY in self.match)):
+            raise precondition_failed(tag)
+
+    def check_change(self, tag: str) -> None:
+        """Raise a Problem unless the state with this tag may be changed."""
+        self.check_match(tag)
+        if tag != ABSENT and self.is_known(tag):
+            raise precondition_failed(tag)
+
+    def is_known(self, tag: str) -> bool:
+        """Whether ``If-None-Match`` names the state with this tag."""
+        known = self.none_match or ()
+        return tag in known or (tag != ABSENT and ANY in known)
+
+    def is_unchanged(self, tag: str) -> bool:
+        """Whether a long poll waits in this state. A client without a tag has nothing, so it waits for the key."""
+        return self.is_known(tag) if self.none_match else tag == ABSENT
+
+
+NO_CONDITIONS: Final = Conditions()
+
+
+def parse_conditions(match: str | None, none_match: str | None) -> Conditions:
+    """Parse the values of the two fields. Raises a Problem if one is malformed."""
+    if match is None and none_match is None:
+        return NO_CONDITIONS
+    return Conditions(
+        None if match is None else _tags("If-Match", match, counts_weak=False),
+        None if none_match is None else _tags("If-None-Match", none_match, counts_weak=True),
+    )
+
+
+def etag(tag: str) -> tuple[bytes, bytes]:
+    """The header field for a tag."""
+    return b"ETag", f'"{tag}"'.encode("ascii")
+
+
+def precondition_failed(tag: str) -> Problem:
+    """The problem of a request whose conditions do not hold in the state with this tag."""
+    if tag == ABSENT:
+        detail = "The key does not exist, or has expired. To create it, send If-None-Match: * instead of If-Match."
+        return Problem(Kind.PRECONDITION_FAILED, detail)
+    detail = f'The condition does not hold, because the ETag is now "{tag}". Read again, and then decide.'
+    return Problem(Kind.PRECONDITION_FAILED, detail, [etag(tag)])
+
+
+def _tags(name: str, value: str, *, counts_weak: bool) -> tuple[str, ...]:
+    tags: list[str] = []
+    position = 0
+    while position < len(value):
+        element = _ELEMENT.match(value, position)
+        if element is None or len(tags) == MAX_TAGS:
+            raise invalid(f'{name} must be * or up to {MAX_TAGS} ETags such as "7", not {quoted(value)}.')
+        position = element.end()
+        tag = element["tag"] or element["bare"]
+        is_literal_star = element["tag"] == ANY  # a tag like any other, which no state has
+        if tag and not is_literal_star and (counts_weak or not element["weak"]):
+            tags.append(tag)
+    return tuple(tags)

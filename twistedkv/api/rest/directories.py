@@ -1,0 +1,123 @@
+"""GET and DELETE of a directory: all keys with a prefix.
+
+The entity tag of a directory stands for all keys below it, also those in its folders and on later pages. It depends
+only on these keys, so it is the same on each member, and after a compaction.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from functools import partial
+from typing import Final
+
+import orjson
+
+from twistedkv.api.rest.conditions import NO_CONDITIONS, etag, precondition_failed
+from twistedkv.api.rest.documents import entry_of, text_member
+from twistedkv.api.rest.exchange import Exchange
+from twistedkv.api.rest.past import Past
+from twistedkv.api.rest.polls import Reading
+from twistedkv.api.rest.problems import invalid
+from twistedkv.api.rest.requests import Request, page_target
+from twistedkv.api.services.reader import Reader
+from twistedkv.pb import rpc_pb2 as pb
+from twistedkv.pb.kv_pb2 import KeyValue
+from twistedkv.pb.methods import DELETE_RANGE, TXN
+from twistedkv.pb.rpc_pb2 import Compare
+from twistedkv.protocols.http import JSON, Answer, Fields
+from twistedkv.slices import Steps
+from twistedkv.storage.mvcc.chunks import pieces
+from twistedkv.storage.mvcc.fetching import pairs_of
+from twistedkv.storage.mvcc.levels import Page
+from twistedkv.storage.mvcc.store import Store
+
+PAGE_BYTES: Final = 4 << 20  # of keys and values; a page ends with the entry that exceeds this
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Directories:
+    """Answers the requests for directories."""
+
+    store: Store
+    reader: Reader
+    past: Past
+
+    def current_tag(self, request: Request) -> str:
+        """The directory's entity tag on this member now."""
+        count, revision_sum = self.store.index.digest(*request.keys)
+        return f"{count:x}-{revision_sum:x}"
+
+    async def read(self, exchange: Exchange, request: Request) -> Reading:
+        """One page of a directory, or 304."""
+        call = await exchange.catch_up(request)
+        revision = await self.past.revision(exchange, request)
+        begin = partial(self._read, exchange, request, revision)
+        return await exchange.wait_for(self.reader.read(call, self._ranges(request), begin))
+
+    async def delete(self, exchange: Exchange, request: Request) -> Answer:
+        """Delete all keys below a directory, at one revision."""
+        if not request.is_recursive:
+            raise invalid("This would delete all keys below a directory. Add ?recursive if you mean that.")
+        key, range_end = request.keys
+        delete = pb.DeleteRangeRequest(key=key, range_end=range_end)
+        if request.conditions is NO_CONDITIONS:
+            response = await exchange.ask(DELETE_RANGE, delete)
+            return _deleted(response.deleted, response.header.revision)
+        await exchange.catch_up(request)
+        request.conditions.check_change(self.current_tag(request))
+        # A key that is deleted meanwhile passes this, which loses nothing that the client has not seen.
+        none_is_newer = Compare(
+            key=key, range_end=range_end, target=Compare.MOD, result=Compare.LESS, mod_revision=self.store.revision + 1
+        )
+        txn = pb.TxnRequest(compare=[none_is_newer], success=[pb.RequestOp(request_delete_range=delete)])
+        outcome = await exchange.ask(TXN, txn)
+        if not outcome.succeeded:
+            raise precondition_failed(self.current_tag(request))
+        return _deleted(outcome.responses[0].response_delete_range.deleted, outcome.header.revision)
+
+    def _ranges(self, request: Request) -> list[pb.RangeRequest]:
+        """The range that needs a permission, and one that needs about as much memory as the page."""
+        key, range_end = request.keys
+        start, limit = max(key, request.name + request.start), request.limit
+        extent = self.store.index.extent(start, range_end, limit)
+        size_bytes = extent.key_bytes + extent.value_bytes
+        if size_bytes > PAGE_BYTES:
+            limit = 1 + extent.keys * PAGE_BYTES // size_bytes
+        return [
+            pb.RangeRequest(key=key, range_end=range_end, count_only=True),
+            pb.RangeRequest(key=start, range_end=range_end, limit=limit),
+        ]
+
+    def _read(self, exchange: Exchange, request: Request, asked_revision: int) -> Steps[Reading]:
+        store = self.store
+        revision = asked_revision or store.revision
+        store.check_readable(revision)
+        tag = f"r{revision}" if asked_revision else self.current_tag(request)
+        request.conditions.check_match(tag)
+        fields = [etag(tag), (b"KV-Revision", b"%d" % revision)]
+        if request.conditions.is_known(tag):
+            return Reading(tag, Answer(304, Fields(fields), b""))
+        page = Page(request.name, request.is_recursive, request.limit, PAGE_BYTES)
+        yield from page.read(store, revision, request.name + request.start)
+        if page.next_start is not None:
+            target = page_target(request, revision, page.next_start.removeprefix(request.name))
+            fields.append((b"Link", f'<{target}>; rel="next"'.encode("ascii")))
+        parts = yield from self._encode(page)
+        exchange.held_bytes = sum(map(len, parts))
+        return Reading(tag, Answer(200, Fields([*JSON.pairs, *fields]), b"", parts=parts))
+
+    def _encode(self, page: Page) -> Steps[list[bytes]]:
+        parts = [b'{"keys":[']
+        for number, piece in enumerate(pieces([page.keys], self.store.slice, with_values=True)):
+            if number:
+                yield
+                parts.append(b",")
+            entries = [entry_of(KeyValue.FromString(pair)) for pair in (yield from pairs_of(piece))]
+            parts.append(orjson.dumps(entries)[1:-1])
+        folders = orjson.dumps([text_member("prefix", each) for each in page.folders])
+        parts.append(b'],"folders":%b,"more":%b}\n' % (folders, orjson.dumps(page.next_start is not None)))
+        return parts
+
+
+def _deleted(count: int, revision: int) -> Answer:
+    return Answer(200, Fields([*JSON.pairs, (b"KV-Revision", b"%d" % revision)]), b'{"deleted":%d}\n' % count)

@@ -1,0 +1,124 @@
+"""Encodes the responses of a watch as server-sent events. Source: the HTML standard, "Server-sent events".
+
+Each event has the ID from which a client resumes. That is a revision, or ``REVISION.N`` if only the first N changes of
+that revision were sent.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from functools import lru_cache
+from typing import Final, NamedTuple
+
+import orjson
+
+from twistedkv.api.rest.documents import entry_of, text_member
+from twistedkv.api.rest.problems import Problem, invalid, quoted
+from twistedkv.pb.kv_pb2 import Event
+from twistedkv.pb.rpc_pb2 import WatchResponse
+from twistedkv.slices import SLICE, SliceSize, Steps, at_once
+
+RETRY_MS: Final = 1000  # after which a client connects again
+COMMENT: Final = b":\n\n"
+
+_POSITION: Final = re.compile(r"([0-9]{1,18})(?:\.([0-9]{1,9}))?")
+
+
+class Position(NamedTuple):
+    """How far a stream has come."""
+
+    revision: int
+    sent: int = 0  # changes of that revision; 0 if all were sent
+
+    @classmethod
+    def parse(cls, event_id: str) -> Position:
+        """The position of an event's ID. Raises a Problem if it is none."""
+        match = _POSITION.fullmatch(event_id)
+        if match is None:
+            raise invalid(f"Last-Event-ID must be the id of an event, such as 7 or 7.2, not {quoted(event_id)}.")
+        return cls(int(match[1]), int(match[2] or 0))
+
+    @property
+    def next_revision(self) -> int:
+        """The first revision with changes that were not sent."""
+        return self.revision if self.sent else self.revision + 1
+
+    @property
+    def line(self) -> bytes:
+        """The field ``id`` of an event."""
+        return b"id: %d.%d\n" % self if self.sent else b"id: %d\n" % self.revision
+
+
+class Cursor(NamedTuple):
+    """What the encoding of a response depends on, besides the response. For most responses, both are None."""
+
+    fragment_end: Position | None = None  # of the previous response, if its last revision may go on
+    resumed_at: Position | None = None  # if the client already has the first changes of the next revision
+
+
+class Encoded(NamedTuple):
+    """A response of the watch, for the client."""
+
+    parts: list[bytes]
+    cursor: Cursor  # for the next response
+    end: WatchResponse | None = None  # the response, if it ends the watch
+
+
+def ready(position: Position) -> bytes:
+    """The first event of a stream. It gives an ID to a client that loses its connection before the first change."""
+    return b'retry: %d\n%bevent: ready\ndata: {"revision":%d}\n\n' % (RETRY_MS, position.line, position.revision)
+
+
+def compacted(problem: Problem, revision: int) -> bytes:
+    """The last event of a stream that has missed changes. A client that connects again continues after ``revision``."""
+    return b"retry: %d\n%bevent: compacted\ndata: %b\n\n" % (RETRY_MS, Position(revision).line, problem.json())
+
+
+def failed(problem: Problem) -> bytes:
+    """The last event of a stream that fails."""
+    return b"retry: %d\nevent: problem\ndata: %b\n\n" % (RETRY_MS, problem.json())
+
+
+@lru_cache(16)  # streams of the same keys get the same response one after the other
+def encode_small(message: bytes, cursor: Cursor) -> Encoded:
+    """Like :func:`encode`, in one step."""
+    return at_once(encode((message,), cursor, SLICE))
+
+
+def encode(message: Sequence[bytes], cursor: Cursor, size: SliceSize) -> Steps[Encoded]:
+    """Encode the ``WatchResponse`` that is the concatenation of ``message``."""
+    response = WatchResponse.FromString(b"".join(message))
+    events = response.events
+    if response.canceled:
+        return Encoded([], cursor, response)
+    if response.created:
+        return Encoded([], cursor)
+    if not events:  # a progress notice; without data it is no event, but clients keep its ID
+        return Encoded([Position(response.header.revision).line + b"\n"], Cursor())
+    position, resumed_at = cursor.fragment_end or Position(0), cursor.resumed_at or Position(0)
+    parts: list[bytes] = []
+    texts: list[bytes] = []
+    size_bytes = 0
+    for number, event in enumerate(events, 1):
+        revision = event.kv.mod_revision
+        position = Position(revision, position.sent + 1 if position.revision == revision else 1)
+        if position > resumed_at:
+            goes_on = response.fragment if number == len(events) else events[number].kv.mod_revision == revision
+            texts.append(_text_of(event, position if goes_on else Position(revision)))
+            size_bytes += len(texts[-1])
+        if number % size.items == 0 or size_bytes >= size.bytes or number == len(events):
+            if texts:
+                parts.append(b"".join(texts))
+            texts, size_bytes = [], 0
+            yield
+    return Encoded(parts, Cursor(position, cursor.resumed_at) if response.fragment else Cursor())
+
+
+def _text_of(event: Event, position: Position) -> bytes:
+    pair = event.kv
+    if event.type == Event.DELETE:
+        name, data = b"delete", {**text_member("key", pair.key), "mod_revision": pair.mod_revision}
+    else:
+        name, data = b"put", entry_of(pair)
+    return b"%bevent: %b\ndata: %b\n\n" % (position.line, name, orjson.dumps(data))  # JSON escapes line breaks

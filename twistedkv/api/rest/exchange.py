@@ -1,0 +1,273 @@
+"""Runs the coroutine that answers one request, and makes its calls to the services in the name of the client.
+
+The coroutine awaits only the methods of its :class:`Exchange`, which resumes it directly. That costs less CPU time
+than a Deferred for each request and each call; see docs/design.md.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Coroutine, Generator, Sequence
+from dataclasses import dataclass
+from types import coroutine
+from typing import Any, Final, TypeAlias, TypeVar
+
+from twisted.internet.defer import CancelledError, Deferred
+from twisted.python.failure import Failure
+
+from twistedkv.api.rest.problems import Problem, problem_of
+from twistedkv.api.rest.requests import Headers, Request
+from twistedkv.api.v2.access import Credentials
+from twistedkv.errors import AuthFailedError, Code, KVError, OldAuthRevisionError, RPCError, UserEmptyError
+from twistedkv.pb.methods import AUTHENTICATE, RANGE, Method, Q, R
+from twistedkv.pb.rpc_pb2 import AuthenticateRequest, RangeRequest
+from twistedkv.protocols.http import Answer, Outlet
+from twistedkv.protocols.rpc import NEEDS_LEADER, Call, CallObserver, Head, Login, MethodTable, Peer
+from twistedkv.protocols.status import LogFailure, for_client
+from twistedkv.server.auth.passwords import Passwords
+from twistedkv.state.auth.store import AuthStore
+
+T = TypeVar("T")
+
+Work: TypeAlias = Coroutine[Any, Any, Answer | None]
+"""Returns the response, or None if the request stays open as a long poll or a stream."""
+
+_ATTEMPTS: Final = 5  # of a change that is refused because users or roles have changed since it was proposed
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Services:
+    """What all exchanges of a member share."""
+
+    table: MethodTable
+    observer: CallObserver
+    auth: AuthStore
+    passwords: Passwords
+    log_failure: LogFailure
+
+
+class Exchange:
+    """One request, from its arrival until its response.
+
+    Args:
+        is_change: whether the request changes keys. It is then carried out even if the client disconnects.
+
+    Attributes:
+        on_cancel: called if the client of a read disconnects; set by whatever the request waits for.
+        held_bytes: of a response that was read but not sent yet, for the limits of reads.
+        is_over: the response was sent, or the client has disconnected.
+    """
+
+    __slots__ = ("_is_change", "_work", "headers", "held_bytes", "is_over", "on_cancel", "outlet", "peer", "services")
+
+    def __init__(self, services: Services, headers: Headers, peer: Peer, outlet: Outlet, is_change: bool) -> None:
+        self.services = services
+        self.headers = headers
+        self.peer = peer
+        self.outlet = outlet
+        self.on_cancel: Callable[[], None] | None = None
+        self.held_bytes = 0
+        self.is_over = False
+        self._is_change = is_change
+        self._work: Work | None = None  # while it waits
+
+    def run(self, work: Work) -> None:
+        """Run ``work`` until it has to wait, and send its response or its error when it ends."""
+        try:
+            work.send(None)
+        except StopIteration as end:
+            self.held_bytes = 0
+            if end.value is not None:
+                self.respond(end.value)
+        except Exception as error:
+            self.held_bytes = 0
+            self.respond(self.explain(error).answer())
+        else:
+            self._work = work
+
+    def resume(self) -> None:
+        """Continue the work if it waits."""
+        work, self._work = self._work, None
+        if work is not None:
+            self.on_cancel = None
+            self.run(work)
+
+    def respond(self, answer: Answer) -> None:
+        """Send the response, unless the exchange is over. The outlet may belong to the next request by then."""
+        if not self.is_over:
+            self.is_over = True
+            self.on_cancel = None
+            self.outlet.respond(answer)
+
+    def cancel(self) -> None:
+        """The client has disconnected."""
+        self.is_over = True
+        on_cancel, self.on_cancel = self.on_cancel, None
+        if on_cancel is not None and not self._is_change:
+            on_cancel()
+
+    def explain(self, error: BaseException) -> Problem:
+        """What the client is told about an error. An unexpected one is logged."""
+        if isinstance(error, Problem):
+            return error
+        if not isinstance(error, KVError | CancelledError):
+            self.services.log_failure(error, "a request to the HTTP API")
+        return problem_of(for_client(error), is_change=self._is_change)
+
+    # --- what the work may await -------------------------------------------------------------------
+
+    async def ask(self, method: Method[Q, R], request: Q) -> R:
+        """Call a method, and return its response. Raises its KVError."""
+        return method.response.FromString((await self.call(method, request.SerializeToString())).response)
+
+    async def call(self, method: Method[Any, Any], message: bytes) -> ServiceCall:
+        """Call a method with an encoded request, and return the call when it has succeeded. Raises its KVError."""
+        attempts = _ATTEMPTS
+        while True:
+            given = self.headers.login
+            credentials: str | Login = self.headers.token
+            if given is not None and self.services.auth.enabled and method is not AUTHENTICATE:
+                credentials = await self._log_in(given)
+            call = ServiceCall(self, Head(method.path, NEEDS_LEADER, None, credentials), message)
+            call.start()
+            while not call.done:
+                self.on_cancel = call.cancel
+                await _suspended()
+            if call.error is None:
+                return call
+            attempts -= 1
+            was_just_enabled = given is not None and isinstance(call.error, UserEmptyError)
+            if not (attempts and (was_just_enabled or isinstance(call.error, OldAuthRevisionError))):
+                raise call.error
+
+    async def catch_up(self, request: Request) -> ServiceCall:
+        """Wait until this member has all changes before the request, and check that the client may read its keys."""
+        key, range_end = request.keys
+        return await self.call(RANGE, RangeRequest(key=key, range_end=range_end, count_only=True).SerializeToString())
+
+    async def wait_for(self, deferred: Deferred[T]) -> T:
+        """The result of a Deferred, which is cancelled if the client of a read disconnects."""
+        results: list[T | Failure] = []
+
+        def fired(result: T | Failure) -> None:
+            results.append(result)
+            self.resume()
+
+        deferred.addBoth(fired)
+        while not results:
+            self.on_cancel = deferred.cancel
+            await _suspended()
+        result = results.pop()
+        if isinstance(result, Failure):
+            result.raiseException()
+        return result
+
+    async def _log_in(self, given: Credentials) -> Login:
+        """Check a password. Only its first use is a login like that of a gRPC client, with bcrypt and a log entry."""
+        login = self._remembered_login(given)
+        if login is None:
+            try:
+                request = AuthenticateRequest(name=given.user, password=given.password.decode())
+            except ValueError:  # it is not UTF-8, unlike all names and passwords
+                raise AuthFailedError from None
+            await self.ask(AUTHENTICATE, request)
+            login = self._remembered_login(given)
+        if login is None:  # the password was changed meanwhile
+            raise AuthFailedError
+        return login
+
+    def _remembered_login(self, given: Credentials) -> Login | None:
+        user = self.services.auth.find(given.user)
+        if user is None or not self.services.passwords.remembers(*given, user.password.decode("latin-1")):
+            return None
+        return Login(given.user, user.password)
+
+
+class ServiceCall(Call):
+    """A call that an exchange makes, with one request and one response.
+
+    Attributes:
+        parts: the response, when the call has succeeded.
+        error: when it has failed.
+    """
+
+    __slots__ = ("error", "exchange", "parts")
+
+    def __init__(self, exchange: Exchange, head: Head, message: bytes) -> None:
+        table = exchange.services.table
+        super().__init__(table.find(head) or table.by_path[head.path], head, exchange.peer, message)
+        self.exchange = exchange
+        self.parts: Sequence[bytes] = ()
+        self.error: BaseException | None = None
+
+    @property
+    def response(self) -> bytes:
+        """The response in one piece."""
+        return b"".join(self.parts)
+
+    @property
+    def writable(self) -> bool:
+        return True
+
+    @property
+    def unsent_bytes(self) -> int:
+        return self.exchange.held_bytes or self.exchange.outlet.unsent_bytes
+
+    @property
+    def waits_for_client(self) -> bool:
+        return not self.exchange.held_bytes
+
+    def start(self) -> None:
+        """Pass the call to its service. If that takes a stream of requests, it gets this one and then the end."""
+        self.exchange.services.observer.started(self)
+        try:
+            self.method.handler(self)
+            if self.on_message is not None:
+                self.on_message(self.message)
+            if self.on_half_close is not None:
+                self.on_half_close()
+        except Exception as error:
+            self.fail(error)
+
+    def reply(self, message: bytes) -> None:
+        if not self.done:
+            self.parts = (message,)
+            self.end(Code.OK)
+
+    def reply_parts(self, parts: Sequence[bytes]) -> None:
+        if not self.done:
+            self.parts = parts
+            self.exchange.held_bytes = sum(map(len, parts))
+            self.end(Code.OK)
+
+    def send(self, message: bytes) -> None:
+        self.parts = (message,)
+
+    def finish(self) -> None:
+        if not self.done:
+            self.end(Code.OK)
+
+    def fail(self, error: BaseException) -> None:
+        if not self.done:
+            self.error = error
+            self.end(for_client(error).code)
+
+    def cancel(self) -> None:
+        """Stop the service's work, because the client has disconnected."""
+        self.interrupt(RPCError(Code.CANCELLED, "the client has disconnected"))
+
+    def abandon(self) -> None:
+        self.exchange.cancel()
+        self.exchange.outlet.abort()
+
+    def end(self, code: Code) -> None:
+        """Count the call, and let the exchange go on."""
+        self.done = True
+        self.forget_callbacks()
+        self.exchange.services.observer.handled(self, code)
+        self.exchange.resume()
+
+
+@coroutine
+def _suspended() -> Generator[None, None, None]:
+    """Wait for :meth:`Exchange.resume`."""
+    yield

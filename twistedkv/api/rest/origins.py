@@ -1,0 +1,83 @@
+"""Keeps browsers from running stored values, and pages of other origins from using a browser's credentials.
+
+A browser sends its certificate, and a password that it has remembered, for any page. So a request from another origin
+is refused before it does anything, unless ``--cors`` names that origin. The default ``*`` names none.
+
+Source: the Fetch standard (CORS, ``Cross-Origin-Resource-Policy``) and Fetch Metadata (``Sec-Fetch-Site``).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from functools import lru_cache
+from typing import Final
+
+from twistedkv.api.rest.problems import Kind, Problem, quoted
+from twistedkv.protocols.http import Fields, field_of
+
+PROTECTION: Final = Fields(
+    [
+        (b"Cache-Control", b"private, no-cache"),
+        (b"Vary", b"Accept, Origin"),
+        (b"X-Content-Type-Options", b"nosniff"),
+        (b"Content-Security-Policy", b"sandbox; default-src 'none'; frame-ancestors 'none'"),
+        (b"Cross-Origin-Resource-Policy", b"same-origin"),
+    ]
+)
+PREFLIGHT: Final = Fields(
+    [
+        (b"Access-Control-Allow-Methods", b"GET, HEAD, PUT, DELETE, POST"),
+        (
+            b"Access-Control-Allow-Headers",
+            b"Accept, Authorization, Cache-Control, Content-Type, If-Match, If-None-Match, Last-Event-ID",
+        ),
+        (b"Access-Control-Max-Age", b"600"),
+    ]
+)
+_EXPOSED: Final = (
+    b"ETag, Link, Retry-After, KV-Revision, KV-Create-Revision, KV-Mod-Revision, KV-Version, KV-TTL, KV-Lease"
+)
+_DEFAULT_PORTS: Final = {"http": ":80", "https": ":443"}
+_OWN_SITES: Final = ("same-origin", "none")  # "none": the user has typed the address
+
+
+class Origins:
+    """The origins whose pages may use the API.
+
+    Args:
+        named: the values of ``--cors``.
+    """
+
+    def __init__(self, named: Iterable[str]) -> None:
+        self._fields = {origin: _fields_for(origin) for origin in map(_as_browsers_write, named) if origin != "*"}
+        self.admit = lru_cache(256)(self._admit)  # clients send the same fields with each request
+
+    def _admit(self, host: str, fields: tuple[tuple[str, str], ...]) -> Fields:
+        """The header fields for each response to a request. Raises a Problem if it comes from a foreign page."""
+        origin, site = field_of(fields, "origin"), field_of(fields, "sec-fetch-site")
+        if origin in self._fields:
+            return self._fields[origin]
+        # Only the browser knows the scheme, because a proxy may end TLS. But without TLS it sends no Sec-Fetch-Site.
+        is_own = site in _OWN_SITES if site else not origin or origin.partition("://")[2] == host
+        if is_own:
+            return PROTECTION
+        page = f"The origin {quoted(origin)}" if origin else "A page or a link of another origin"
+        detail = f"{page} may not use this API. Start the member with --cors and that origin; * is not enough."
+        raise Problem(Kind.FOREIGN_ORIGIN, detail)
+
+
+def _as_browsers_write(origin: str) -> str:
+    """``--cors`` needs a port, but browsers leave out the default one."""
+    origin = origin.lower()
+    return origin.removesuffix(_DEFAULT_PORTS.get(origin.partition(":")[0], ""))
+
+
+def _fields_for(origin: str) -> Fields:
+    return Fields(
+        [
+            *PROTECTION.pairs,
+            (b"Access-Control-Allow-Origin", origin.encode()),
+            (b"Access-Control-Allow-Credentials", b"true"),
+            (b"Access-Control-Expose-Headers", _EXPOSED),
+        ]
+    )

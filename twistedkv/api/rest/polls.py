@@ -1,0 +1,271 @@
+"""Long polls: reads that wait while the client has the current state already.
+
+A poll compares states by their entity tags, and needs no history. So no change between two polls is missed, whichever
+members answer them and whatever is compacted. Polls with equal requests share a watch and the next response. A poll
+has no timer, Deferred or coroutine while it waits.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass, field
+from functools import partial
+from math import ceil
+from typing import Final, NamedTuple, Protocol
+
+from twisted.internet.interfaces import IDelayedCall, IReactorTime
+from twisted.python.failure import Failure
+
+from twistedkv.api.rest.exchange import Exchange
+from twistedkv.api.rest.problems import Kind, Problem
+from twistedkv.api.rest.requests import Request
+from twistedkv.errors import StoppedError
+from twistedkv.protocols.http import Answer
+from twistedkv.protocols.status import LogFailure
+from twistedkv.server.watch.hub import Observation, WatchHub
+from twistedkv.slices import Steps, in_slices
+from twistedkv.turns import Slicer
+
+MAX_POLL_BYTES: Final = 256 << 20  # of all waiting polls of a member; enough for about 200,000
+
+_POLL_BYTES: Final = 1200  # approximate memory of a poll with a watch of its own, without its key
+_KEY_COPIES: Final = 3
+_TICKS_PER_S: Final = 20  # polls that end in the same tick share a timer
+_ITEMS_PER_POLL: Final = 10  # of a slice, to answer it
+
+
+class Reading(NamedTuple):
+    """A state that was read."""
+
+    tag: str
+    answer: Answer
+
+
+class Resource(Protocol):
+    """Keys, or directories."""
+
+    def current_tag(self, request: Request) -> str:
+        """The entity tag on this member now."""
+
+    async def read(self, exchange: Exchange, request: Request) -> Reading:
+        """Read the state that the request asks for, with the client's permissions."""
+
+
+@dataclass(eq=False, slots=True)
+class _Poll:
+    exchange: Exchange
+    resource: Resource
+    request: Request
+    last_tick: int
+    auth_changes: int = 0  # how many there had been when its permission was last checked
+    group: _Group | None = None  # while it waits
+
+
+@dataclass(eq=False, slots=True)
+class _Group:
+    """The waiting polls with equal requests."""
+
+    observation: Observation
+    polls: dict[_Poll, None] = field(default_factory=dict)
+
+
+@dataclass(eq=False, slots=True)
+class _Deadline:
+    """The waiting polls that end in one tick."""
+
+    timer: IDelayedCall
+    polls: dict[_Poll, None] = field(default_factory=dict)
+
+
+@dataclass(kw_only=True, eq=False)
+class Polls:
+    """The long polls of a member.
+
+    Args:
+        leaderless_s: when the member has had no leader for this long, the polls end. It may be missing changes.
+
+    Attributes:
+        waiting_bytes: at most :data:`MAX_POLL_BYTES`.
+    """
+
+    hub: WatchHub
+    clock: IReactorTime
+    slicer: Slicer
+    has_leader: Callable[[], bool]
+    leaderless_s: float
+    log_failure: LogFailure
+
+    def __post_init__(self) -> None:
+        self.waiting_bytes = 0
+        self._groups: dict[Request, _Group] = {}  # those whose watch has not fired
+        self._deadlines: dict[int, _Deadline] = {}  # by tick; together they have all waiting polls
+        self._ended_tick = 0  # the last one whose timer has fired
+        self._auth_changes = 0
+        self._leaderless: IDelayedCall | None = None
+        self._stopped = False
+
+    async def answer(self, exchange: Exchange, resource: Resource, request: Request) -> Answer | None:
+        """The response to a read with ``wait``; None if it will be sent later."""
+        last_tick = ceil((self.clock.seconds() + request.wait_s) * _TICKS_PER_S)
+        return await self._read(_Poll(exchange, resource, request, last_tick), others=())
+
+    def auth_changed(self) -> None:
+        """Users or roles have changed, so each poll has to read again with its own permissions."""
+        self._auth_changes += 1
+        self._wake(self._all())
+
+    def leader_changed(self) -> None:
+        """The member has found or lost a leader."""
+        if self.has_leader() or self._stopped:
+            if self._leaderless is not None:
+                self._leaderless.cancel()
+                self._leaderless = None
+        elif self._leaderless is None:
+            self._leaderless = self.clock.callLater(self.leaderless_s, self._end_without_leader)
+
+    def stop(self) -> None:
+        """Tell the clients to ask again, and cancel the timers."""
+        self._stopped = True
+        self.leader_changed()
+        for poll in self._all():
+            self._remove(poll)
+            poll.exchange.respond(poll.exchange.explain(StoppedError()).answer())
+
+    # --- reading -----------------------------------------------------------------------------------
+
+    async def _read(self, poll: _Poll, others: Sequence[_Poll]) -> Answer | None:
+        """Read for a poll until it has its response or can wait. ``others`` are equal, and get the first reading."""
+        while True:
+            poll.auth_changes = self._auth_changes
+            reading = None
+            try:
+                reading = await poll.resource.read(poll.exchange, poll.request)
+            finally:
+                if others:
+                    self._run(self._share(reading, others))
+                    others = ()
+            if self._is_answered(poll, reading):
+                return reading.answer
+            if self._wait(poll, reading):
+                return None
+
+    def _share(self, reading: Reading | None, polls: Sequence[_Poll]) -> Steps[None]:
+        """Give polls the reading of an equal one. Each reads for itself if there is none, or if it cannot use it."""
+        for some in in_slices(polls, max(self.slicer.size.items // _ITEMS_PER_POLL, 1)):
+            for poll in some:
+                self._use(poll, reading if poll.auth_changes == self._auth_changes else None)
+            yield
+
+    def _use(self, poll: _Poll, reading: Reading | None) -> None:
+        exchange = poll.exchange
+        if exchange.is_over:
+            return
+        if reading is not None and self._is_answered(poll, reading):
+            exchange.respond(reading.answer)
+        else:
+            exchange.run(self._wait_or_read(poll, reading))
+
+    async def _wait_or_read(self, poll: _Poll, reading: Reading | None) -> Answer | None:
+        if reading is not None and self._wait(poll, reading):
+            return None
+        return await self._read(poll, others=())
+
+    def _is_answered(self, poll: _Poll, reading: Reading) -> bool:
+        return poll.last_tick <= self._ended_tick or not poll.request.conditions.is_unchanged(reading.tag)
+
+    # --- waiting -----------------------------------------------------------------------------------
+
+    def _wait(self, poll: _Poll, reading: Reading) -> bool:
+        """Let a poll wait for the next change. Returns False if it has to read again first.
+
+        Raises:
+            Problem, StoppedError: it cannot wait.
+        """
+        request = poll.request
+        if poll.exchange.is_over:
+            return True
+        if self._stopped:
+            raise StoppedError
+        if poll.auth_changes != self._auth_changes or poll.resource.current_tag(request) != reading.tag:
+            return False
+        if self.waiting_bytes + _size_of(request) > MAX_POLL_BYTES:
+            raise Problem(Kind.TOO_MANY_REQUESTS, "This member has too many long polls. Ask another member.")
+        self.waiting_bytes += _size_of(request)
+        group = self._groups.get(request)
+        if group is None:
+            observation = self.hub.observe(*request.keys, 0, partial(self._changed, request))
+            group = self._groups[request] = _Group(observation)
+        deadline = self._deadlines.get(poll.last_tick)
+        if deadline is None:
+            deadline = self._deadlines[poll.last_tick] = _Deadline(self._timer_for(poll.last_tick))
+        group.polls[poll] = deadline.polls[poll] = None
+        poll.group = group
+        poll.exchange.on_cancel = partial(self._remove, poll)
+        return True
+
+    def _remove(self, poll: _Poll) -> None:
+        group, poll.group = poll.group, None
+        if group is None:
+            return
+        poll.exchange.on_cancel = None
+        self.waiting_bytes -= _size_of(poll.request)
+        del group.polls[poll]
+        if not group.polls and not group.observation.closed:
+            self._groups.pop(poll.request).observation.cancel()
+        deadline = self._deadlines[poll.last_tick]
+        del deadline.polls[poll]
+        if not deadline.polls:
+            del self._deadlines[poll.last_tick]
+            if deadline.timer.active():
+                deadline.timer.cancel()
+
+    def _timer_for(self, tick: int) -> IDelayedCall:
+        return self.clock.callLater(max(tick / _TICKS_PER_S - self.clock.seconds(), 0), self._time_is_up, tick)
+
+    def _all(self) -> list[_Poll]:
+        return [poll for deadline in self._deadlines.values() for poll in deadline.polls]
+
+    # --- waking ------------------------------------------------------------------------------------
+
+    def _changed(self, request: Request, revision: int, changes: object) -> None:
+        group = self._groups.pop(request)
+        group.observation.cancel()
+        self._wake(group.polls)
+
+    def _time_is_up(self, tick: int) -> None:
+        """The polls read once more, because only that shows that this member has missed no change."""
+        self._ended_tick = max(self._ended_tick, tick)
+        self._wake(self._deadlines[tick].polls)
+
+    def _end_without_leader(self) -> None:
+        self._leaderless = None
+        self._wake(self._all())  # their reads are refused
+
+    def _wake(self, polls: Iterable[_Poll]) -> None:
+        woken = list(polls)
+        if woken:
+            self._run(self._read_again(woken))
+
+    def _read_again(self, polls: list[_Poll]) -> Steps[None]:
+        """Let one poll of each request read, for all of them."""
+        for some in in_slices(polls, self.slicer.size.items):
+            by_request: dict[Request, list[_Poll]] = {}
+            for poll in some:
+                if poll.group is not None:
+                    self._remove(poll)
+                    by_request.setdefault(poll.request, []).append(poll)
+            yield
+            for first, *others in by_request.values():
+                first.exchange.run(self._read(first, others))
+                yield
+
+    def _run(self, steps: Steps[None]) -> None:
+        self.slicer.run(steps).addErrback(self._failed)
+
+    def _failed(self, failure: Failure) -> None:
+        if failure.value is not None and not failure.check(StoppedError):
+            self.log_failure(failure.value, "a long poll")
+
+
+def _size_of(request: Request) -> int:
+    return _POLL_BYTES + _KEY_COPIES * (len(request.name) + len(request.start))

@@ -1,0 +1,167 @@
+"""Errors as problem details (RFC 9457). Each has a status, a ``code`` for programs, and a text that says what to do."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from enum import Enum
+from http import HTTPStatus
+from typing import Final
+
+import orjson
+
+from twistedkv import errors
+from twistedkv.errors import Code, KVError
+from twistedkv.protocols.http import Answer, Fields
+
+RETRY_AFTER_S: Final = 1  # an election takes about as long
+
+_MAX_QUOTED: Final = 100  # characters of a client's text in a message
+_CHALLENGE: Final = b'Basic realm="twistedkv", charset="UTF-8", Bearer realm="twistedkv"'
+
+
+class Kind(Enum):
+    """What has gone wrong: the ``code`` of a problem, and its status."""
+
+    INVALID_REQUEST = ("invalid-request", 400)
+    LOGIN_REQUIRED = ("login-required", 401)
+    PERMISSION_DENIED = ("permission-denied", 403)
+    FOREIGN_ORIGIN = ("foreign-origin", 403)
+    NOT_FOUND = ("not-found", 404)
+    METHOD_NOT_ALLOWED = ("method-not-allowed", 405)
+    FUTURE_REVISION = ("future-revision", 409)
+    COMPACTED = ("compacted", 410)
+    PRECONDITION_FAILED = ("precondition-failed", 412)
+    TOO_LARGE = ("too-large", 413)
+    UNSUPPORTED_ENCODING = ("unsupported-encoding", 415)
+    TOO_MANY_REQUESTS = ("too-many-requests", 429)
+    INTERNAL_ERROR = ("internal-error", 500)
+    UNAVAILABLE = ("unavailable", 503)
+    OUTCOME_UNKNOWN = ("outcome-unknown", 503)
+    NO_SPACE = ("no-space", 507)
+
+    def __init__(self, code: str, status: int) -> None:
+        self.code = code
+        self.status = status
+
+    @property
+    def passes(self) -> bool:
+        """Whether the same request may succeed a little later."""
+        return self.status in (HTTPStatus.TOO_MANY_REQUESTS, HTTPStatus.SERVICE_UNAVAILABLE)
+
+
+class Problem(Exception):
+    """A request fails.
+
+    Args:
+        detail: the cause, and what the client can do.
+        fields: further header fields of the response.
+    """
+
+    def __init__(self, kind: Kind, detail: str, fields: Sequence[tuple[bytes, bytes]] = ()) -> None:
+        super().__init__(detail)
+        self.kind = kind
+        self.detail = detail
+        self.fields = fields
+
+    def json(self) -> bytes:
+        """The problem details, on one line."""
+        status = self.kind.status
+        title = HTTPStatus(status).phrase
+        details = {"type": "about:blank", "title": title, "status": status, "code": self.kind.code}
+        return orjson.dumps({**details, "detail": self.detail})
+
+    def answer(self) -> Answer:
+        """The response."""
+        pairs = [(b"Content-Type", b"application/problem+json"), *self.fields]
+        if self.kind.passes:
+            pairs.append((b"Retry-After", b"%d" % RETRY_AFTER_S))
+        if self.kind is Kind.LOGIN_REQUIRED:
+            pairs.append((b"WWW-Authenticate", _CHALLENGE))
+        return Answer(self.kind.status, Fields(pairs), self.json() + b"\n")
+
+
+def invalid(detail: str) -> Problem:
+    """The problem of a request that is malformed."""
+    return Problem(Kind.INVALID_REQUEST, detail)
+
+
+def quoted(text: str | bytes) -> str:
+    """A client's text or key for a message: in quotes, shortened, and always valid Unicode."""
+    data = text.encode("utf-8", "backslashreplace") if isinstance(text, str) else text
+    shown = data.decode("utf-8", "backslashreplace")
+    return f"'{shown}'" if len(shown) <= _MAX_QUOTED else f"'{shown[:_MAX_QUOTED]}…'"
+
+
+_WRONG_PASSWORD: Final = (Kind.LOGIN_REQUIRED, "The user name or the password is wrong.")
+_OLD_TOKEN: Final = (
+    Kind.LOGIN_REQUIRED,
+    "The token is not valid, or no longer. Get a new one from POST /v3/auth/authenticate, or send a password.",
+)
+_EXPLANATIONS: Final[Mapping[type[KVError], tuple[Kind, str]]] = {
+    errors.UserEmptyError: (
+        Kind.LOGIN_REQUIRED,
+        "Authentication is enabled. Send a user name and a password (curl -u), or a token as Authorization: Bearer.",
+    ),
+    errors.AuthFailedError: _WRONG_PASSWORD,
+    errors.NoPasswordError: _WRONG_PASSWORD,
+    errors.InvalidAuthTokenError: _OLD_TOKEN,
+    errors.OldAuthRevisionError: _OLD_TOKEN,
+    errors.PermissionDeniedError: (
+        Kind.PERMISSION_DENIED,
+        "No role of this user permits that. A directory needs the permission for all keys below it, and conditions "
+        "and ttl also need the permission to read. An administrator grants it with tkv role grant-permission.",
+    ),
+    errors.CompactedError: (Kind.COMPACTED, "That revision has been compacted. Read the current state instead."),
+    errors.FutureRevisionError: (
+        Kind.FUTURE_REVISION,
+        "The store has not reached that revision. Leave out rev to read the current one.",
+    ),
+    errors.RequestTooLargeError: (
+        Kind.TOO_LARGE,
+        "The request is larger than the member's --max-request-bytes. Send less, or raise that limit.",
+    ),
+    errors.TooManyOpsError: (
+        Kind.TOO_LARGE,
+        "The request has more conditions or operations than the member's --max-txn-ops, or deletes more keys than "
+        "one revision can hold. Divide it.",
+    ),
+    errors.DuplicateKeyError: (
+        Kind.INVALID_REQUEST,
+        "One list of operations puts a key twice, or puts and deletes it. Change each key only once.",
+    ),
+    errors.NoSpaceError: (
+        Kind.NO_SPACE,
+        "The database has reached its quota. Delete keys, run tkv compaction and tkv defrag, then tkv alarm disarm.",
+    ),
+    errors.TooManyRequestsError: (Kind.TOO_MANY_REQUESTS, "The member has too many requests. Try again in a moment."),
+    errors.LeaseNotFoundError: (Kind.UNAVAILABLE, "The ttl had passed before the key could be written. Try again."),
+    errors.NoLeaderError: (
+        Kind.UNAVAILABLE,
+        "This member has no leader. Try again in a moment, or ask another member; tkv doctor finds the cause.",
+    ),
+    errors.NotServingError: (Kind.UNAVAILABLE, "This process is a standby. Ask the active process of the member."),
+}
+# After these errors, a change may still be applied.
+_UNCERTAIN: Final = (
+    errors.RequestTimeoutError,
+    errors.LeaderFailureTimeoutError,
+    errors.ConnectionLostTimeoutError,
+    errors.LeaderChangedError,
+    errors.StoppedError,
+)
+
+
+def problem_of(error: KVError, *, is_change: bool) -> Problem:
+    """Explain the error of a service. ``is_change``: whether the request would have changed keys."""
+    explanation = _EXPLANATIONS.get(type(error))
+    if explanation is not None:
+        return Problem(*explanation)
+    cause = error.text.removeprefix("etcdserver: ").removeprefix("twistedkv: ")
+    if is_change and isinstance(error, _UNCERTAIN):
+        detail = f"The change may or may not be made: {cause}. Read the keys before you repeat it."
+        return Problem(Kind.OUTCOME_UNKNOWN, detail)
+    if error.code is Code.UNAVAILABLE or error.text == errors.NotForLearnerError.text:
+        return Problem(Kind.UNAVAILABLE, f"This member cannot answer now: {cause}. Try again, or ask another member.")
+    if error.code is Code.RESOURCE_EXHAUSTED:
+        return Problem(Kind.TOO_MANY_REQUESTS, f"The member is overloaded: {cause}.")
+    return Problem(Kind.INTERNAL_ERROR, f"The member has failed: {cause}. Run tkv doctor.")

@@ -1,0 +1,209 @@
+"""Parses the target and the header fields of a request. No I/O.
+
+The path after ``/kv/`` is decoded once, and is never cleaned. A path that ends with a slash is a directory, and any
+other is a key. Some keys cannot be in a path, because clients and proxies clean or refuse it, so the parameters ``key``
+and ``prefix`` can name them instead.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection
+from functools import lru_cache
+from math import ceil
+from typing import Final, NamedTuple
+from urllib.parse import quote, unquote_to_bytes, urlencode
+
+from twistedkv.api.rest.conditions import NO_CONDITIONS, Conditions, parse_conditions
+from twistedkv.api.rest.problems import invalid, quoted
+from twistedkv.api.v2.access import Credentials, basic_credentials
+from twistedkv.gocompat.durations import parse_duration_s
+from twistedkv.pb.keys import prefix_range
+from twistedkv.state.lease import MAX_TTL_S
+
+KEYS_PATH: Final = "/kv"
+MAX_WAIT_S: Final = 3600
+DEFAULT_LIMIT: Final = 1_000  # entries of a page
+MAX_LIMIT: Final = 10_000
+MAX_REVISION: Final = 2**63 - 1
+
+_BAD_ESCAPE: Final = re.compile(r"%(?![0-9A-Fa-f]{2})")
+_NUMBER: Final = re.compile(r"[0-9]{1,19}")
+_STREAM_TYPE: Final = re.compile(r"(?:^|,)\s*text/event-stream\s*(?:;(?!\s*q=0(?:\.0*)?\s*(?:,|$))|,|$)", re.IGNORECASE)
+_PLAIN_DIRECTORY: Final = re.compile(rb"(?:(?!\.\.?/)[^/\\\x00]+/)*")  # no client or proxy changes its path
+_SWITCHES: Final = {"": True, "true": True, "1": True, "false": False, "0": False}
+
+
+class Headers(NamedTuple):
+    """What the API needs of a request's header fields."""
+
+    conditions: Conditions
+    login: Credentials | None  # from ``Authorization: Basic``
+    token: str  # from any other ``Authorization``
+    wants_stream: bool
+    last_event_id: str
+    content_encoding: str  # empty if the body is not encoded
+    has_content_range: bool
+
+
+class Request(NamedTuple):
+    """A request for a key or a directory. Equal requests get equal responses from the same state."""
+
+    name: bytes  # the key, or the prefix of the directory
+    is_directory: bool
+    conditions: Conditions = NO_CONDITIONS
+    revision: int = 0  # 0: the current one
+    moment: str = ""  # instead of the revision, as the client has written it
+    wait_s: float = 0.0
+    ttl_s: int = 0
+    is_recursive: bool = False
+    start: bytes = b""  # of the page, without the prefix
+    limit: int = DEFAULT_LIMIT
+
+    @property
+    def keys(self) -> tuple[bytes, bytes]:
+        """The start and the end of the range that the request is about."""
+        return prefix_range(self.name) if self.is_directory else (self.name, b"")
+
+    @property
+    def is_past(self) -> bool:
+        """Whether the request is for a given revision or moment."""
+        return bool(self.revision or self.moment)
+
+
+@lru_cache(256)  # clients send the same fields with each request
+def parse_headers(fields: tuple[tuple[str, str], ...]) -> Headers:
+    """Parse the header fields, whose names are in lower case. Raises a Problem if one is malformed."""
+    values: dict[str, str] = {}
+    for name, value in fields:
+        values[name] = f"{values[name]}, {value}" if name in values else value  # RFC 9110 §5.3
+    authorization = values.get("authorization", "")
+    scheme, _, token = authorization.partition(" ")
+    login = basic_credentials(authorization)
+    encoding = values.get("content-encoding", "")
+    return Headers(
+        conditions=parse_conditions(values.get("if-match"), values.get("if-none-match")),
+        login=login,
+        token="" if login else token.strip() if scheme.lower() == "bearer" else authorization,
+        wants_stream=_STREAM_TYPE.search(values.get("accept", "")) is not None,
+        last_event_id=values.get("last-event-id", ""),
+        content_encoding="" if encoding.lower() == "identity" else encoding,
+        has_content_range="content-range" in values,
+    )
+
+
+def parse_request(path: str, query: str, allowed: Collection[str], conditions: Conditions) -> Request:
+    """Parse a target below :data:`KEYS_PATH`. Raises a Problem if it is malformed.
+
+    Args:
+        allowed: the names of the parameters that this request may have, besides those that name its keys.
+    """
+    name, is_directory = _decoded(path[len(KEYS_PATH) + 1 :]), path.endswith("/")
+    if not query and (name or is_directory):  # the usual case
+        return Request(name, is_directory, conditions)
+    naming = ["prefix"] if is_directory else [] if name else ["key"]
+    parameters = parse_parameters(query, [*naming, *allowed])
+    if "rev" in parameters and "at" in parameters:
+        raise invalid("The parameters rev and at both choose a revision. Leave out one of them.")
+    for each in naming:
+        if parameters.get(each) == b"":  # a variable that is not set must not turn into "all keys"
+            raise invalid(f"The parameter {each} is empty. Give it a value.")
+        name += parameters.get(each, b"")
+    if not (name or is_directory):
+        raise invalid("The request names no key. Use /kv/KEY or /kv?key=KEY, or /kv/ for the top directory.")
+    return Request(
+        name,
+        is_directory,
+        conditions,
+        revision=_number(parameters, "rev", MAX_REVISION) or 0,
+        moment=_moment(parameters),
+        wait_s=_seconds(parameters, "wait", MAX_WAIT_S) or 0.0,
+        ttl_s=_ttl_s(parameters),
+        is_recursive=_switch(parameters, "recursive"),
+        start=parameters.get("start", b""),
+        limit=_number(parameters, "limit", MAX_LIMIT) or DEFAULT_LIMIT,
+    )
+
+
+def parse_parameters(query: str, allowed: Collection[str]) -> dict[str, bytes]:
+    """The parameters of a query, in which ``+`` is a space. Raises a Problem if one is unknown or repeated."""
+    parameters: dict[str, bytes] = {}
+    for part in filter(None, query.replace("+", " ").split("&")):
+        encoded_name, _, value = part.partition("=")
+        name = _decoded(encoded_name).decode("utf-8", "backslashreplace")
+        if name not in allowed:
+            known = f"It takes only {', '.join(allowed)}." if allowed else "It takes none."
+            raise invalid(f"This request has no parameter {quoted(name)}. {known} In a key, write ? as %3F.")
+        if name in parameters:
+            raise invalid(f"The parameter {name} is given twice. Give it once.")
+        parameters[name] = _decoded(value)
+    return parameters
+
+
+def page_target(request: Request, revision: int, start: bytes) -> str:
+    """The path and the query of a further page of a directory."""
+    parameters: dict[str, bytes | int | str] = {}
+    path = f"{KEYS_PATH}/"
+    if _PLAIN_DIRECTORY.fullmatch(request.name):
+        path += quote(request.name)
+    else:
+        parameters["prefix"] = request.name
+    if request.is_recursive:
+        parameters["recursive"] = "true"
+    if request.limit != DEFAULT_LIMIT:
+        parameters["limit"] = request.limit
+    parameters |= {"rev": revision, "start": start}
+    return f"{path}?{urlencode(parameters, quote_via=quote)}"
+
+
+def _decoded(text: str) -> bytes:
+    """The bytes of a part of the target, which the connection has decoded as Latin-1."""
+    data = text.encode("latin-1")
+    if "%" not in text:
+        return data
+    if _BAD_ESCAPE.search(text):
+        raise invalid(f"{quoted(data)} has a % without two hexadecimal digits. Write a percent sign as %25.")
+    return unquote_to_bytes(data)
+
+
+def _number(parameters: dict[str, bytes], name: str, highest: int) -> int | None:
+    if name not in parameters:
+        return None
+    text = parameters[name].decode("latin-1")
+    if not (_NUMBER.fullmatch(text) and 1 <= int(text) <= highest):
+        raise invalid(f"The parameter {name} must be a number from 1 to {highest}, not {quoted(parameters[name])}.")
+    return int(text)
+
+
+def _seconds(parameters: dict[str, bytes], name: str, longest_s: int) -> float | None:
+    if name not in parameters:
+        return None
+    text = parameters[name].decode("latin-1")
+    try:
+        seconds = int(text) if _NUMBER.fullmatch(text) else parse_duration_s(text)
+    except ValueError:
+        shown = quoted(parameters[name])
+        raise invalid(f"The parameter {name} must be a duration such as 30s, 5m or 24h, not {shown}.") from None
+    if seconds > longest_s:
+        raise invalid(f"The parameter {name} can be at most {longest_s}s.")
+    return seconds
+
+
+def _ttl_s(parameters: dict[str, bytes]) -> int:
+    seconds = _seconds(parameters, "ttl", MAX_TTL_S)
+    if seconds == 0:
+        raise invalid("The parameter ttl must be more than 0. Leave it out for a key that does not expire.")
+    return ceil(seconds or 0)
+
+
+def _moment(parameters: dict[str, bytes]) -> str:
+    if parameters.get("at") == b"":
+        raise invalid("The parameter at is empty. Give it a time such as 2026-12-17T14:00:00Z.")
+    return parameters.get("at", b"").decode("utf-8", "replace")
+
+
+def _switch(parameters: dict[str, bytes], name: str) -> bool:
+    is_on = _SWITCHES.get(parameters.get(name, b"false").decode("latin-1").lower())
+    if is_on is None:
+        raise invalid(f"The parameter {name} takes no value, or true or false, not {quoted(parameters[name])}.")
+    return is_on

@@ -1,0 +1,202 @@
+"""Routes the requests of the HTTP API. All that depends only on a request's head is done here, once for equal heads."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from functools import cache, partial
+from importlib.resources import files
+from typing import Final, NamedTuple, Protocol
+
+import orjson
+
+from twistedkv import __version__
+from twistedkv.api.rest.directories import Directories
+from twistedkv.api.rest.exchange import Exchange, Services, Work
+from twistedkv.api.rest.keys import Keys
+from twistedkv.api.rest.origins import PREFLIGHT, PROTECTION, Origins
+from twistedkv.api.rest.polls import Polls, Resource
+from twistedkv.api.rest.problems import Kind, Problem, invalid, problem_of, quoted
+from twistedkv.api.rest.requests import KEYS_PATH, Headers, Request, parse_headers, parse_parameters, parse_request
+from twistedkv.api.rest.streams import Streams, refusal
+from twistedkv.api.rest.transactions import Transactions
+from twistedkv.errors import KVError, RequestTooLargeError
+from twistedkv.protocols.http import JSON, Answer, Fields, Fixed, Outlet, RequestHead, Route, bodiless
+from twistedkv.protocols.rpc import Peer
+
+TXN_PATH: Final = "/txn"
+OPENAPI_PATH: Final = "/openapi.json"
+
+_READS: Final = ("GET", "HEAD")
+_JSON_PER_BYTE: Final = 2  # Base64 and escapes make JSON longer than the request that it stands for
+_TOO_LARGE: Final = problem_of(RequestTooLargeError(), is_change=True).answer()
+
+# The methods of each kind of resource, with their parameters.
+_KEY: Final[Mapping[str, tuple[str, ...]]] = {
+    "GET": ("rev", "at", "wait"),
+    "HEAD": ("rev", "at", "wait"),
+    "PUT": ("ttl",),
+    "DELETE": (),
+}
+_DIRECTORY: Final[Mapping[str, tuple[str, ...]]] = {
+    "GET": ("recursive", "limit", "start", "rev", "at", "wait"),
+    "HEAD": ("recursive", "limit", "start", "rev", "at", "wait"),
+    "DELETE": ("recursive",),
+}
+_STREAM_OF_KEY: Final = ("rev", "at")
+_STREAM_OF_DIRECTORY: Final = ("recursive", "rev", "at")
+_OTHERS: Final[Mapping[str, Mapping[str, tuple[str, ...]]]] = {
+    TXN_PATH: {"POST": ()},
+    OPENAPI_PATH: {"GET": (), "HEAD": ()},
+}
+
+
+def is_api_path(path: str) -> bool:
+    """Whether a path, as the client has sent it, belongs to the HTTP API."""
+    return path.startswith(f"{KEYS_PATH}/") or path == KEYS_PATH or path in _OTHERS
+
+
+class _Resources(Protocol):
+    """Finds the route of a request whose origin and method are allowed."""
+
+    def route(self, method: str, path: str, query: str, headers: Headers, fields: Fields) -> Route:
+        """The route; ``fields`` belong to each response. Raises a Problem if the request is refused."""
+
+
+@dataclass(frozen=True, slots=True)
+class RestSite:
+    """The paths for which :func:`is_api_path` holds."""
+
+    origins: Origins
+    resources: _Resources
+
+    def find(self, head: RequestHead, path: str, query: str) -> Route:
+        """The route of a request."""
+        fields = PROTECTION
+        try:
+            fields = self.origins.admit(head.host, head.fields)
+            methods = _OTHERS.get(path) or (_DIRECTORY if path.endswith("/") else _KEY)
+            if head.method not in methods:
+                return bodiless(Fixed(_answer_to_other_method(head.method, methods)), fields)
+            if path == OPENAPI_PATH:
+                parse_parameters(query, ())
+                return bodiless(Fixed(_description()), fields)
+            return self.resources.route(head.method, path, query, parse_headers(head.fields), fields)
+        except Problem as problem:
+            return bodiless(Fixed(problem.answer()), fields)
+
+
+@dataclass(frozen=True, slots=True)
+class NoResources:
+    """Refuses all requests with this error, as a standby does."""
+
+    error: KVError
+
+    def route(self, method: str, path: str, query: str, headers: Headers, fields: Fields) -> Route:
+        """See :class:`_Resources`."""
+        problem = problem_of(self.error, is_change=False)
+        is_resumed = headers.wants_stream and bool(headers.last_event_id)
+        return bodiless(Fixed(refusal(problem, is_resumed=is_resumed)), fields)
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Resources:
+    """The keys, directories and transactions of a member."""
+
+    services: Services
+    keys: Keys
+    directories: Directories
+    polls: Polls
+    streams: Streams
+    transactions: Transactions
+    max_request_bytes: int
+
+    def route(self, method: str, path: str, query: str, headers: Headers, fields: Fields) -> Route:
+        """See :class:`_Resources`."""
+        if path == TXN_PATH:
+            parse_parameters(query, ())
+            _check_body(headers)
+            if headers.conditions.match is not None or headers.conditions.none_match is not None:
+                raise invalid('A transaction takes no If-Match or If-None-Match. Put its conditions into "if".')
+            responder = _Responder(self.services, headers, self.transactions.answer, is_change=True)
+            return Route(responder, fields, _JSON_PER_BYTE * self.max_request_bytes, _too_large)
+        is_directory = path.endswith("/")
+        is_stream = headers.wants_stream and method in _READS
+        allowed = (_DIRECTORY if is_directory else _KEY)[method]
+        if is_stream:
+            allowed = _STREAM_OF_DIRECTORY if is_directory else _STREAM_OF_KEY
+        request = parse_request(path, query, allowed, headers.conditions)
+        if method == "PUT":
+            _check_body(headers)
+            work = partial(self._put, request)
+            return Route(_Responder(self.services, headers, work, True), fields, self.max_request_bytes, _too_large)
+        if is_stream:
+            work = partial(self._stream, request, method == "HEAD")
+        elif method == "DELETE":
+            work = partial(self._delete, request)
+        else:
+            work = partial(self._get, request)
+        return bodiless(_Responder(self.services, headers, work, is_change=method == "DELETE"), fields)
+
+    async def _get(self, request: Request, exchange: Exchange, body: bytes) -> Answer | None:
+        resource: Resource = self.directories if request.is_directory else self.keys
+        if request.wait_s and not request.is_past:
+            return await self.polls.answer(exchange, resource, request)
+        return (await resource.read(exchange, request)).answer
+
+    def _stream(self, request: Request, only_head: bool, exchange: Exchange, body: bytes) -> Work:
+        return self.streams.open(exchange, request, only_head=only_head)
+
+    def _put(self, request: Request, exchange: Exchange, body: bytes) -> Work:
+        return self.keys.put(exchange, request, body)
+
+    def _delete(self, request: Request, exchange: Exchange, body: bytes) -> Work:
+        return (self.directories if request.is_directory else self.keys).delete(exchange, request)
+
+
+class _Responder(NamedTuple):
+    """Answers the requests that have the same head."""
+
+    services: Services
+    headers: Headers
+    work: Callable[[Exchange, bytes], Work]  # gets the body
+    is_change: bool
+
+    def serve(self, body: bytes, peer: Peer, outlet: Outlet) -> Callable[[], None] | None:
+        """See :class:`~twistedkv.protocols.http.Responder`."""
+        exchange = Exchange(self.services, self.headers, peer, outlet, self.is_change)
+        exchange.run(self.work(exchange, body))
+        return None if exchange.is_over else exchange.cancel
+
+
+def _check_body(headers: Headers) -> None:
+    """Refuse a body that is not the whole value as it is. Source: RFC 9110 §14.5 and §15.5.16."""
+    if headers.has_content_range:
+        raise invalid("A part of a value cannot be written. Send the whole value, without Content-Range.")
+    if headers.content_encoding:
+        detail = f"The member does not decode {quoted(headers.content_encoding)}. Send no Content-Encoding."
+        raise Problem(Kind.UNSUPPORTED_ENCODING, detail, [(b"Accept-Encoding", b"identity")])
+
+
+def _too_large(length: int) -> Answer:
+    return _TOO_LARGE
+
+
+def _answer_to_other_method(method: str, methods: Mapping[str, object]) -> Answer:
+    names = ", ".join([*methods, "OPTIONS"])
+    allow = (b"Allow", names.encode())
+    if method == "OPTIONS":
+        return Answer(204, Fields([allow, *PREFLIGHT.pairs]), b"")
+    advice = ""
+    if methods is _KEY:
+        advice = " To write a key with curl, add -X PUT."
+    elif methods is _DIRECTORY:
+        advice = " A directory exists by its keys. For a key that ends with a slash, write that slash as %2F."
+    return Problem(Kind.METHOD_NOT_ALLOWED, f"This path takes only {names}.{advice}", [allow]).answer()
+
+
+@cache
+def _description() -> Answer:
+    description = orjson.loads(files(__package__).joinpath("openapi.json").read_bytes())
+    description["info"]["version"] = __version__
+    return Answer(200, JSON, orjson.dumps(description, option=orjson.OPT_INDENT_2 | orjson.OPT_APPEND_NEWLINE))

@@ -1,0 +1,264 @@
+"""Streams of server-sent events. Each is a call of the Watch service with one watch."""
+
+from __future__ import annotations
+
+from collections import OrderedDict, deque
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from twisted.internet.defer import CancelledError, Deferred
+from twisted.internet.interfaces import IDelayedCall, IReactorTime
+from twisted.python.failure import Failure
+
+from twistedkv.api.rest import events
+from twistedkv.api.rest.events import Cursor, Encoded, Position
+from twistedkv.api.rest.exchange import Exchange
+from twistedkv.api.rest.past import Past
+from twistedkv.api.rest.problems import Kind, Problem
+from twistedkv.api.rest.requests import Request
+from twistedkv.errors import Code, FutureRevisionError, KVError, RPCError, error_of
+from twistedkv.pb import rpc_pb2 as pb
+from twistedkv.pb.methods import WATCH
+from twistedkv.protocols.http import Answer, Fields
+from twistedkv.protocols.rpc import Call, Head
+from twistedkv.protocols.status import for_client
+from twistedkv.slices import Steps
+from twistedkv.storage.mvcc.store import Store
+from twistedkv.turns import Slicer
+from twistedkv.waiting.deferreds import DeferredGroup
+
+HEARTBEAT_S: Final = 15.0  # proxies close a response that is silent for a minute
+KEPT_ENCODINGS: Final = 4  # of large responses, for other streams of the same keys
+
+_FIELDS: Final = Fields([(b"Content-Type", b"text/event-stream")])
+_SMALL_BYTES: Final = 16 << 10  # a response up to this size is encoded at once
+_PROGRESS: Final = pb.WatchRequest(progress_request=pb.WatchProgressRequest()).SerializeToString()
+_MISSED: Final = (
+    "Some changes can no longer be sent, because {}. Read the keys again, and continue from this event's id."
+)
+
+
+@dataclass(kw_only=True, eq=False)
+class Streams:
+    """Opens streams, and encodes each large response only once for all of them."""
+
+    store: Store
+    past: Past
+    clock: IReactorTime
+    slicer: Slicer
+
+    def __post_init__(self) -> None:
+        self._encodings: OrderedDict[tuple[object, ...], Encoded | DeferredGroup[Encoded]] = OrderedDict()
+
+    async def open(self, exchange: Exchange, request: Request, *, only_head: bool) -> Answer | None:
+        """Begin a stream with the changes after ``Last-Event-ID``, or after the request's revision, or from now on."""
+        event_id = exchange.headers.last_event_id
+        position = Position.parse(event_id) if event_id else None
+        try:
+            call = await exchange.catch_up(request)
+            if position is None:
+                position = Position(await self.past.revision(exchange, request) or self.store.revision)
+        except KVError as error:
+            return refusal(exchange.explain(error), is_resumed=bool(event_id))
+        if only_head:
+            return Answer(200, _FIELDS, b"", measured=False)
+        if position.revision > self.store.revision:
+            if not event_id:
+                raise FutureRevisionError
+            problem = Problem(
+                Kind.COMPACTED, _MISSED.format("the store is older than the last event, as after a restore")
+            )
+            return Answer(200, _FIELDS, events.compacted(problem, self.store.revision))
+        if not exchange.is_over:
+            _Stream(self, exchange, call.head._replace(path=WATCH.path), position).start(request)
+        return None
+
+    def encode(self, message: Sequence[bytes], cursor: Cursor) -> Steps[Encoded]:
+        """Encode a large response, or wait for another stream's encoding of it."""
+        name = (cursor, *message)
+        known = self._encodings.get(name)
+        if isinstance(known, Encoded):
+            return known
+        is_new = known is None
+        waiting = DeferredGroup[Encoded]() if known is None else known
+        encoded = waiting.add()
+        if is_new:
+            self._encodings[name] = waiting
+            if len(self._encodings) > KEPT_ENCODINGS:
+                self._encodings.popitem(last=False)
+            self.slicer.run(events.encode(message, cursor, self.slicer.size)).addBoth(self._encoded, name, waiting)
+        result: Encoded = yield encoded
+        return result
+
+    def _encoded(self, result: Encoded | Failure, name: tuple[object, ...], waiting: DeferredGroup[Encoded]) -> None:
+        if isinstance(result, Failure):
+            self._encodings.pop(name, None)
+        elif name in self._encodings:
+            self._encodings[name] = result
+        waiting.fire(result)
+
+
+def refusal(problem: Problem, *, is_resumed: bool) -> Answer:
+    """The response to a stream that cannot begin.
+
+    A browser gives up a stream for good at any status but 200. So a client that resumes is told by an event that it
+    should try again, as it must during each restart and election.
+    """
+    if is_resumed and problem.kind.passes:
+        return Answer(200, _FIELDS, events.failed(problem))
+    return problem.answer()
+
+
+class _Stream(Call):
+    """One stream. It is not writable while it encodes a large response, so the watch service holds the later ones."""
+
+    __slots__ = ("_cursor", "_encoding", "_exchange", "_has_begun", "_heartbeat", "_queue", "_start", "_streams")
+
+    def __init__(self, streams: Streams, exchange: Exchange, head: Head, start: Position) -> None:
+        table = exchange.services.table
+        super().__init__(table.find(head) or table.by_path[head.path], head, exchange.peer)
+        self._streams = streams
+        self._exchange = exchange
+        self._start = start
+        self._cursor = Cursor(resumed_at=start if start.sent else None)
+        self._queue: deque[Sequence[bytes]] = deque()  # responses that are not written yet; the first is being encoded
+        self._encoding: Deferred[None] | None = None  # works on the queue
+        self._heartbeat: IDelayedCall | None = None
+        self._has_begun = False
+
+    @property
+    def writable(self) -> bool:
+        return self._exchange.outlet.writable and not self._queue
+
+    @property
+    def unsent_bytes(self) -> int:
+        return self._exchange.outlet.unsent_bytes
+
+    def start(self, request: Request) -> None:
+        """Create the watch."""
+        key, range_end = request.keys
+        create = pb.WatchCreateRequest(
+            key=key, range_end=range_end, start_revision=self._start.next_revision, fragment=True
+        )
+        self._exchange.on_cancel = self._disconnected
+        self._exchange.outlet.on_writable = self._has_room
+        self._exchange.services.observer.started(self)
+        try:
+            self.method.handler(self)
+        except Exception as error:
+            self.fail(error)
+        self._request(pb.WatchRequest(create_request=create).SerializeToString())
+
+    def send(self, message: bytes) -> None:
+        if self._queue or len(message) > _SMALL_BYTES:
+            self.send_parts((message,))
+        elif not self.done:
+            self._write(events.encode_small(message, self._cursor))
+
+    def send_parts(self, parts: Sequence[bytes]) -> None:
+        if self.done:
+            return
+        self._queue.append(parts)
+        if len(self._queue) == 1:
+            encoding = self._streams.slicer.run(self._write_queue())
+            if not encoding.called:  # otherwise the watch service is still sending, and has not seen a full stream
+                self._encoding = encoding.addCallback(lambda _: self._has_room())
+            encoding.addErrback(self._broke)
+
+    def fail(self, error: BaseException) -> None:
+        if self.done:
+            return
+        problem = self._exchange.explain(error)
+        if self._has_begun:
+            self._end(for_client(error).code, events.failed(problem))
+        else:
+            self._close(for_client(error).code)
+            self._exchange.respond(refusal(problem, is_resumed=bool(self._exchange.headers.last_event_id)))
+
+    def abandon(self) -> None:
+        self._exchange.cancel()
+        self._exchange.outlet.abort()
+
+    def _request(self, message: bytes) -> None:
+        if self.on_message is not None:
+            self._exchange.services.observer.message_received(self)
+            try:
+                self.on_message(message)
+            except Exception as error:
+                self.fail(error)
+
+    def _write_queue(self) -> Steps[None]:
+        while self._queue:
+            encoded = yield from self._streams.encode(self._queue[0], self._cursor)
+            self._write(encoded)
+            if self._queue:  # unless that has ended the stream
+                self._queue.popleft()
+
+    def _write(self, encoded: Encoded) -> None:
+        outlet = self._exchange.outlet
+        self._exchange.services.observer.message_sent(self)
+        self._cursor = encoded.cursor
+        if encoded.end is not None:
+            self._watch_ended(encoded.end)
+        elif not self._has_begun:  # the first response says that the watch exists
+            self._has_begun = True
+            outlet.begin(_FIELDS)
+            outlet.write(events.ready(self._start))
+            self._heartbeat = self._streams.clock.callLater(HEARTBEAT_S, self._beat)
+        else:
+            for part in encoded.parts:
+                outlet.write(part)
+
+    def _watch_ended(self, response: pb.WatchResponse) -> None:
+        if response.compact_revision:
+            problem = Problem(Kind.COMPACTED, _MISSED.format("they have been compacted"))
+            self.cancel_after(self._end, Code.OK, events.compacted(problem, self._streams.store.revision))
+        else:
+            self.interrupt(_refusal_of_watch(response.cancel_reason))
+
+    def _beat(self) -> None:
+        """Keep proxies from closing the stream, and give the client a newer ID, which survives later compactions."""
+        self._heartbeat = self._streams.clock.callLater(HEARTBEAT_S, self._beat)
+        if self.writable:
+            self._exchange.outlet.write(events.COMMENT)
+            self._request(_PROGRESS)
+
+    def _has_room(self) -> None:
+        if self.on_writable is not None and self.writable:
+            self.on_writable()
+
+    def _broke(self, failure: Failure) -> None:
+        if failure.value is not None and not failure.check(CancelledError):
+            self.cancel_after(self.fail, failure.value)
+
+    def _disconnected(self) -> None:
+        if not self.done:
+            self.cancel_after(self._close, Code.CANCELLED)
+
+    def _end(self, code: Code, last_event: bytes) -> None:
+        self._close(code)
+        self._exchange.is_over = True
+        self._exchange.outlet.write(last_event)
+        self._exchange.outlet.end()
+
+    def _close(self, code: Code) -> None:
+        self.done = True
+        self.forget_callbacks()
+        self._exchange.on_cancel = None
+        self._queue.clear()
+        if self._encoding is not None:
+            self._encoding.cancel()
+        if self._heartbeat is not None:
+            self._heartbeat.cancel()
+        self._exchange.services.observer.handled(self, code)
+
+
+def _refusal_of_watch(cancel_reason: str) -> KVError:
+    """The error for which the Watch service has refused or ended a watch."""
+    _, is_status, text = cancel_reason.partition(" desc = ")
+    if is_status:
+        return error_of(Code.PERMISSION_DENIED, text)
+    return RPCError(
+        Code.RESOURCE_EXHAUSTED, cancel_reason
+    )  # the only other reason for a valid watch: there are too many
