@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import re
 from base64 import urlsafe_b64encode
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -19,6 +20,7 @@ from tests.support.etcdfiles import META, buckets, written
 from tests.support.grpcpeers import PUT, WATCH, H2Client, framed, put_bytes
 from tests.support.httpfakes import PEER, FakeTransport, Wire, request
 from tests.support.peernet import CLUSTER, Network
+from tests.support.rest import STREAM, Connection, RestMember
 from tests.support.services import ServingMember
 from twistedkv.api.http.jsonpb import from_json, to_json
 from twistedkv.client.kv.instances import Instance
@@ -348,6 +350,35 @@ def _read_token(data: bytes) -> None:
             Token.read(f"twistedkv --join tkv1{text.decode('utf-8', 'surrogateescape')}")
 
 
+# --- the HTTP API ----------------------------------------------------------------------------------------------------
+
+
+def _rest_seeds() -> list[bytes]:
+    txn = b'{"if":[{"key":"a","version":1,"operator":"<"}],"then":[{"op":"put","key":"a","value_base64":"/w=="}]}'
+    return [
+        request("/kv/a%2Fb?ttl=1m30s", b"v", "PUT", 'If-None-Match: W/"1", "2"', "Authorization: Basic YTpi"),
+        request("/kv?key=a+b&at=2026-12-17T14:00:05+01:00", b"", "GET", "If-Match: *", "Origin: http://x"),
+        request("/kv/a/?prefix=%FF&recursive=true&limit=5&start=b&rev=1&wait=0.5s", b"", "GET"),
+        request("/kv/?at=90m", b"", "GET", STREAM, "Last-Event-ID: 1.2"),
+        request("/kv/a/?recursive", b"", "DELETE", 'If-Match: "0-0"'),
+        request("/txn", txn),
+    ]
+
+
+def _read_rest(data: bytes) -> None:
+    """The length of the body is corrected, so that a damaged body is parsed."""
+    head, separator, body = data.partition(b"\r\n\r\n")
+    head = re.sub(rb"Content-Length: \d+", b"Content-Length: %d" % len(body), head)
+    member = RestMember()
+    try:
+        connection = Connection(member)
+        connection.protocol.dataReceived(head + separator + body)
+        member.clock.advance(1)
+        connection.close()
+    finally:
+        member.stop()
+
+
 # --- values of keys --------------------------------------------------------------------------------------------------
 
 
@@ -372,6 +403,7 @@ TARGETS: Final[dict[str, FuzzTarget]] = {
     "calls": FuzzTarget(_call_seeds, _call),
     "json": FuzzTarget(_json_seeds, _read_json),
     "http": FuzzTarget(_http_seeds, _read_http),
+    "rest": FuzzTarget(_rest_seeds, _read_rest),
     "forms": FuzzTarget(_form_seeds, _read_form),
     "peers": FuzzTarget(_peer_seeds, _read_peer),
     "peerport": FuzzTarget(_peer_port_seeds, _read_peer_port),

@@ -7,6 +7,7 @@ from base64 import b64encode
 from typing import Any, NamedTuple
 
 from twisted.internet.error import ConnectionDone
+from twisted.internet.task import Clock
 from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -98,7 +99,8 @@ class Connection:
         return parse_events(b"".join(chunks))
 
     def close(self) -> None:
-        self.transport.unregisterProducer()
+        if self.transport.producer is not None:  # unless the server has closed it
+            self.transport.unregisterProducer()
         self.protocol.connectionLost(Failure(ConnectionDone()))
 
     def _taken(self) -> bytes:
@@ -161,7 +163,9 @@ class RestCase(SynchronousTestCase):
 
     def start(self, *members: MemberInfo, **options: Any) -> None:
         """Start a member, and use it from now on."""
-        self.member = RestMember(*members, **options)
+        clock = Clock()
+        clock.advance(1_800_000_000)  # a revision of the second 0 would have no known time
+        self.member = RestMember(*members, clock=clock, **options)
         self.addCleanup(self.member.stop)
 
     def connect(self, user: str | None = None) -> Connection:

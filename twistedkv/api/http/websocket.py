@@ -198,7 +198,8 @@ class WebSocket:
             return
         if first is not None:
             gateway, method, head = responder
-            head = Head(head.path, {}, None, self._token or head.credentials)
+            credentials = self._token or head.metadata.get("token") or head.metadata.get("authorization")
+            head = Head.of(head.path, {"authorization": credentials} if credentials else {})
             self._call = gateway.call(method, head, self._peer, b"", self, chain([first], requests))
 
     def _answer_ping(self) -> None:

@@ -76,6 +76,8 @@ class KeyIndexAgainstModelTests(SynchronousTestCase):
             limit = dice.choice((0, 1, 2, 9))
             handed.append((index.span(start, end, limit), expected(start, end)[: limit or None]))
             self.assertEqual((index.count(start, end), len(index)), (len(expected(start, end)), len(model)))
+            revisions = [revision for _, revision in expected(start, end)]
+            self.assertEqual(index.digest(start, end), (len(revisions), sum(revisions)))
             found = entries_of(index)
             self.assertEqual(list(found), sorted(model))
             for key, (revision, pair) in model.items():

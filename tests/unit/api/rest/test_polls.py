@@ -1,0 +1,137 @@
+"""Long polls."""
+
+from __future__ import annotations
+
+from tests.support.membercase import started
+from tests.support.rest import Connection, RestCase
+from tests.support.services import ME
+from twistedkv.api.rest import polls
+from twistedkv.pb import rpc_pb2 as pb
+
+
+class PollTests(RestCase):
+    def poll(self, target: str, tag: str | None, wait: str = "30s") -> Connection:
+        """Begin a poll that has to wait."""
+        connection = self.connect()
+        headers = [] if tag is None else [f"If-None-Match: {tag}"]
+        self.assertIsNone(connection.send("GET", f"{target}?wait={wait}", *headers))
+        return connection
+
+    def assert_nothing_waits(self) -> None:
+        self.assertEqual((self.member.rest.polls.waiting_bytes, self.member.store.subscriber), (0, None))
+
+    def test_key(self) -> None:
+        """A poll sees the creation, a change and the deletion of its key, and nothing else."""
+        tag = self.get("/kv/a").etag
+        for method, value, status in (("PUT", b"1", 200), ("PUT", b"2", 200), ("DELETE", b"", 404)):
+            waiting = self.poll("/kv/a", tag)
+            self.put("/kv/a/b")
+            self.assertIsNone(waiting.response())
+            self.http(method, "/kv/a", body=value)
+            response = waiting.response()
+            self.assertEqual((response.status, response.body), (status, self.get("/kv/a").body))
+            tag = response.etag
+        self.assert_nothing_waits()
+
+    def test_without_a_tag(self) -> None:
+        """It waits for the key to exist. With *, it waits for the key to go, as for a lock."""
+        waiting = self.poll("/kv/a", None)
+        self.put("/kv/a?ttl=5", b"1")
+        self.assertEqual((waiting.response().body, self.get("/kv/a?wait=9").body), (b"1", b"1"))
+        waiting = self.poll("/kv/a", "*")
+        self.put("/kv/a?ttl=5", b"2")
+        self.assertIsNone(waiting.response())
+        self.pass_time(6)
+        self.assertEqual(waiting.response().status, 404)
+
+    def test_time_is_up(self) -> None:
+        """Each poll ends at its own time, also if it was woken in vain."""
+        tag = self.put("/kv/a").etag
+        first, absent, untagged = (
+            self.poll("/kv/a", tag, "2s"),
+            self.poll("/kv/b", '"0"', "2"),
+            self.poll("/kv/b", None, "2"),
+        )
+        self.pass_time(1)
+        second = self.poll("/kv/a", tag, "2s")
+        self.member.begin("Put", pb.PutRequest(key=b"b"))
+        self.member.begin("DeleteRange", pb.DeleteRangeRequest(key=b"b"))
+        self.pass_time(0.9)
+        self.assertEqual([each.response() for each in (first, absent, untagged)], [None] * 3)
+        self.pass_time(0.2)
+        self.assertEqual([each.response().status for each in (first, absent, untagged)], [304, 304, 404])
+        self.assertIsNone(second.response())
+        self.pass_time(1)
+        self.assertEqual(second.response().etag, tag)
+        self.assert_nothing_waits()
+
+    def test_change_between_polls(self) -> None:
+        """A deletion is seen even after a compaction, which by itself wakes nobody."""
+        self.put("/kv/d/1")
+        self.put("/kv/d/2")
+        tag = self.get("/kv/d/").etag
+        self.http("DELETE", "/kv/d/1")
+        self.put("/kv/other")
+        self.member.answer("Compact", pb.CompactionRequest(revision=5))
+        changed = self.get("/kv/d/?wait=30s", f"If-None-Match: {tag}")
+        self.assertEqual([each["key"] for each in changed.json["keys"]], ["d/2"])
+        waiting = self.poll("/kv/d/", changed.etag)
+        self.member.answer("Compact", pb.CompactionRequest(revision=int(self.put("/kv/other").etag.strip('"'))))
+        self.assertIsNone(waiting.response())
+        self.put("/kv/d/e/1")
+        self.assertEqual(waiting.response().json["folders"], [{"prefix": "d/e/"}])
+
+    def test_change_during_the_read(self) -> None:
+        """A change that comes while the value is fetched from the database is not missed."""
+        self.start(value_cache_bytes="1")
+        tag = self.put("/kv/a", b"1").etag
+        self.pass_time(2)
+        self.member.station.worker.held = True
+        waiting = self.poll("/kv/a", tag)
+        self.put("/kv/a", b"2")
+        self.member.station.worker.release()
+        self.assertEqual(waiting.response().body, b"2")
+
+    def test_equal_polls_share_a_read(self) -> None:
+        """Also if the first of them has disconnected."""
+        tag = self.put("/kv/a").etag
+        gone, *waiting = (self.poll("/kv/a", tag) for _ in range(250))
+        gone.close()
+        reads = self.member.applier.executor.counts.ranges
+        self.put("/kv/a", b"new")
+        self.assertEqual({each.response().body for each in waiting}, {b"new"})
+        self.assertEqual(self.member.applier.executor.counts.ranges, reads + 1)
+        self.assert_nothing_waits()
+
+    def test_limit(self) -> None:
+        """A client that disconnects frees its place."""
+        waiting = self.poll("/kv/a", None)
+        self.patch(polls, "MAX_POLL_BYTES", self.member.rest.polls.waiting_bytes)
+        self.assert_problem(self.get("/kv/b?wait=9"), 429, "too-many-requests")
+        waiting.close()
+        self.assert_nothing_waits()
+        self.poll("/kv/b", None)
+
+    def test_lost_leader(self) -> None:
+        """A poll survives an election. Without a leader it ends, and never claims that nothing has changed."""
+        self.start(started(ME), started(0xB), started(0xC))
+        long = self.poll("/kv/a", '"0"')
+        self.member.lose_leader()
+        self.pass_time(0.5)
+        self.member.lead()
+        self.pass_time(5)
+        self.assertIsNone(long.response())
+        short = self.poll("/kv/a", '"0"', "1s")
+        self.member.lose_leader()
+        self.pass_time(1.1)
+        self.assert_problem(short.response(), 503, "unavailable")
+        self.pass_time(2)
+        self.assert_problem(long.response(), 503, "unavailable")
+
+    def test_stop(self) -> None:
+        """A member that stops answers its polls, and lets no new one wait."""
+        waiting = self.poll("/kv/a", None)
+        self.member.rest.end_polls()
+        for response in (waiting.response(), self.get("/kv/a?wait=9")):
+            self.assert_problem(response, 503, "unavailable")
+        self.assert_nothing_waits()
