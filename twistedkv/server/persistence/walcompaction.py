@@ -13,7 +13,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
 
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import CancelledError, Deferred
 from twisted.logger import Logger
 
 from twistedkv.errors import MustStopError, StoppedError
@@ -195,6 +195,8 @@ class WALCompactor:
                 _log.info("truncated the log up to index {index}", index=replaced.index)
             self._truncated_bytes = max(self._truncated_bytes, written_bytes)
             self._failure.clear()
+        except CancelledError:
+            raise  # the task that has asked for this stops, and must not go on as after a failure
         except MustStopError:
             pass  # the member has stopped, and has logged the reason
         except Exception as error:  # of the database or the disk; retried after another snapshot_count entries

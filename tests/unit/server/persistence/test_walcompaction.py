@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -75,6 +75,18 @@ class WALCompactorTests(SynchronousTestCase):
             log.applied_to(index)
             self.compactor.applied(size_bytes)
             self.compactor.check(index, lambda index=index: SnapshotMeta(index, 1, ConfState((1,))))  # type: ignore[misc]
+
+    def test_cancelled(self) -> None:
+        """A task that is stopped while it waits for a truncation does not go on. A later truncation works."""
+        self.apply(3)
+        self.waits = True
+        meta = SnapshotMeta(3, 1, ConfState((1,)))
+        truncating = Deferred.fromCoroutine(self.compactor.truncate(meta))
+        truncating.cancel()
+        self.failureResultOf(truncating, CancelledError)
+        self.waits = False
+        self.successResultOf(self.compactor.truncate(meta))
+        self.assertEqual(self.reopen().snapshot.index, 3)
 
     def reopen(self) -> Recovered:
         """Close the log on disk, and read it again."""

@@ -24,11 +24,12 @@ from twistedkv.app.pki.cluster.others import OtherMembers
 from twistedkv.app.pki.cluster.ownfiles import OwnFiles
 from twistedkv.app.pki.cluster.trust import Trust, refusal
 from twistedkv.app.pki.files.directory import CertificateFileError
-from twistedkv.errors import InvariantError, KVError
+from twistedkv.errors import InvariantError, KVError, StoppedError
 from twistedkv.pb.certificates_pb2 import STEADY
 from twistedkv.server.metrics.metrics import single
 from twistedkv.state.cluster.register import Register, RegisterChangedError
 from twistedkv.storage.backend import BackendError
+from twistedkv.waiting.deferreds import DeferredGroup, first_of
 from twistedkv.waiting.periodic import PeriodicTask
 
 INTERVAL_S: Final = 0.5  # with the 2 s of protocols/tls/revocation.py, how long a revoked client can stay
@@ -123,6 +124,7 @@ class Keeper(PeriodicTask, Collector):
         self._stepped_in: _Situation | None = None  # when the last step began
         # Held by steps and by commands. A step would delete the key of a new CA that is not in the register yet.
         self._lock = DeferredLock()
+        self._until_stopped = DeferredGroup[None]()  # commands that wait
 
     def startService(self) -> Deferred[None]:  # type: ignore[override]
         """Refuse the revoked keys, and make a first step. The Deferred fires when that has ended, even in an error."""
@@ -134,6 +136,11 @@ class Keeper(PeriodicTask, Collector):
         stepped: Deferred[None] = Deferred()  # cancelling it ends the member's start; stopService() ends the step
         self.check_now().chainDeferred(stepped)
         return stepped
+
+    def stopService(self) -> None:
+        """Stop the task, and end the commands that wait for other members."""
+        super().stopService()
+        self._until_stopped.fire(None)
 
     def tick(self) -> None:
         """Refuse the revoked keys. That must not wait for a step, which may wait for other members."""
@@ -182,7 +189,9 @@ class Keeper(PeriodicTask, Collector):
             unreported = {each.id for each in self._others.outsiders()}
             if unreported.isdisjoint(self._others.connected()):
                 return
-            await deferLater(self._clock, INTERVAL_S)
+            if not self.running:
+                raise StoppedError
+            await first_of(deferLater(self._clock, INTERVAL_S), self._until_stopped.add())
 
     # --- steps ---------------------------------------------------------------------------------------
 

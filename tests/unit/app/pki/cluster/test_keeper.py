@@ -16,7 +16,7 @@ from twistedkv.app.pki.cluster.keeper import INTERVAL_S, State
 from twistedkv.app.pki.cluster.records import authorities_of, id_of
 from twistedkv.app.pki.files.issuing import ensure_certificates
 from twistedkv.app.pki.files.signing import Issuer, is_signed_by
-from twistedkv.errors import Code
+from twistedkv.errors import Code, StoppedError
 from twistedkv.pb import certificates_pb2 as pb
 from twistedkv.protocols.tls.issued import CA_NAME, DER, key_pem, new_key
 from twistedkv.server.peersite import PeerSite
@@ -70,6 +70,18 @@ class BeginningTests(KeeperCase):
             self.assertIn("--peer-cert-allowed-cn", self.refused("Adopt", ADOPT, at=at))
         self.jump(days=8 * 365)
         self.assert_not_begun()
+
+    def test_stop_during_the_beginning(self) -> None:
+        """A command that waits for the first report of another member ends when its own member stops."""
+        self.found()
+        self.keepers[3].stopService()
+        call = self.begin("Invite", self.invitation("shop"))
+        self.until(lambda: self.register.has_reported(1))
+        self.assertFalse(call.done)
+        self.keepers[1].stopService()
+        self.assertIsInstance(call.error, StoppedError)
+        for member_id in (1, 3):
+            self.keepers[member_id].startService()
 
     def test_adoption(self) -> None:
         """The CA's key reaches all members only when it is given to one, and then they renew their certificates."""
