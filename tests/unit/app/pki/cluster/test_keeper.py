@@ -74,6 +74,7 @@ class BeginningTests(KeeperCase):
     def test_stop_during_the_beginning(self) -> None:
         """A command that waits for the first report of another member ends when its own member stops."""
         self.found()
+        self.until(lambda: all(each.running for each in self.keepers.values()))
         self.keepers[3].stopService()
         call = self.begin("Invite", self.invitation("shop"))
         self.until(lambda: self.register.has_reported(1))
