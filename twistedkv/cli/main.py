@@ -36,6 +36,7 @@ COMMANDS: Final = {
     "watch": LazyCommand("kv.watch:watch", "Print changes to keys as they happen.", _KEYS),
     "lease": LazyCommand("kv.lease:lease", "Create, renew and revoke leases.", _KEYS),
     "compaction": LazyCommand("kv.keys:compaction", "Delete old revisions.", _KEYS),
+    "curl": LazyCommand("curl.command:curl", "Run curl with the server and certificates of tkv.", _KEYS),
     "ui": LazyCommand("admin.ui:ui", "Show and change the cluster in a browser.", _BROWSE),
     "ls": LazyCommand("keyspace.listing:ls", "List one level of keys, with counts and sizes.", _BROWSE),
     "tree": LazyCommand("keyspace.listing:tree", "Show keys as a tree, with counts and sizes.", _BROWSE),

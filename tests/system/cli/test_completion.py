@@ -54,6 +54,7 @@ class CompletionTests(ServerCase):
         self.assertEqual(self.completed("get", ""), ["a/", "d"])
         self.assertEqual(self.completed("del", "a/"), ["a/b/", "a/c"])
         self.assertEqual(self.completed("watch", "a/b/11"), ["a/b/11", *(f"a/b/11{digit}" for digit in range(10))])
+        self.assertEqual(self.completed("curl", "-X", "PUT", "/kv/a/"), ["/kv/a/b/", "/kv/a/c"])
         self.assertEqual(self.completed("put", "d", "a"), [], "a value is not a key")
 
     def test_scripts(self) -> None:

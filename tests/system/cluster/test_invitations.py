@@ -320,6 +320,7 @@ class ClientTests(_Case):
             "asyncio": lambda: asyncio.run(awaiting()),
             "put": lambda: self.tkv("put", "k", "v"),
             "health": lambda: self.tkv("endpoint", "health"),
+            "curl": lambda: self.tkv("curl", "--fail", "/kv/k"),
             "timer": lambda: self.tkv("certs", "renew"),
             "snapshot": lambda: self.tkv("snapshot", "save", "backup"),
         }.items():

@@ -1,0 +1,165 @@
+"""Finds the paths in a command line for curl, and leaves all other words as they are.
+
+Only curl knows whether ``/tmp/x`` after an option is that option's value or a path. So the options are taken from the
+help of the installed curl, and a later curl with new options needs no change here.
+
+Source: curl(1), "OPTIONS".
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
+from typing import Final, NamedTuple
+from urllib.parse import quote
+
+from twistedkv.cli.failures import CommandError, Status
+from twistedkv.cli.options import GLOBAL_OPTIONS
+
+_HELP_LINE: Final = re.compile(r"^ +(?:-(?P<letter>\S), )?(?P<name>--[\w.-]+)(?P<value> [<\[])?", re.MULTILINE)
+# The help of curl 7.68 does not show that these take a value.
+_WITH_UNLISTED_VALUE: Final = ("--parallel-max", "--quote", "--request-target", "--stderr", "--tlspassword")
+_EXPANDING: Final = "--expand-"  # from curl 8.3 on, the value of --expand-data is that of --data with variables
+_KEPT_IN_PATH: Final = "!\"$%&'()*+,/:;<=>?@[\\]^`{|}"  # not "#", because curl would drop the rest of the key
+_URL: Final = re.compile(r"[a-zA-Z]+://|[^/]*:[0-9]+(?:/|$)")
+_OPTIONS_OF_TKV: Final = frozenset(name for option in GLOBAL_OPTIONS for name in option.opts)
+
+
+class Option(NamedTuple):
+    """An option of curl."""
+
+    name: str  # the long one, with its dashes
+    takes_value: bool
+
+
+class Options:
+    """The options of one version of curl.
+
+    Args:
+        help_text: the output of ``curl --help all``.
+    """
+
+    def __init__(self, help_text: str) -> None:
+        self._known: dict[str, Option] = {}
+        for line in _HELP_LINE.finditer(help_text):
+            option = Option(line["name"], takes_value=bool(line["value"]) or line["name"] in _WITH_UNLISTED_VALUE)
+            self._known[option.name] = option
+            if line["letter"]:
+                self._known[f"-{line['letter']}"] = option
+
+    def find(self, written: str) -> Option:
+        """The option with this name or abbreviation. An unknown one takes no value, and is left for curl to refuse."""
+        name = written.replace(_EXPANDING, "--", 1)
+        if name in self._known:
+            return self._known[name]
+        if name in _OPTIONS_OF_TKV:
+            hint = f"put it before the command: tkv {name} … curl …"
+            raise CommandError(f"{name} is an option of tkv, not of curl", Status.BAD_ARGUMENTS, hint)
+        longer = [option for each, option in self._known.items() if each.startswith(name)]
+        return longer[0] if len(longer) == 1 else Option(name, takes_value=False)
+
+
+class Word(NamedTuple):
+    """A word of the command line."""
+
+    text: str
+    is_path: bool = False  # the server's URL has to be put before it
+
+
+@dataclass(slots=True)
+class Operation:
+    """The words up to ``--next``, after which curl forgets the options.
+
+    Attributes:
+        names: the long names of its options.
+        has_login: it says itself who the user is.
+    """
+
+    words: list[Word] = field(default_factory=list)
+    names: set[str] = field(default_factory=set)
+    has_login: bool = False
+
+    @property
+    def paths(self) -> list[str]:
+        """The paths that it requests."""
+        return [word.text for word in self.words if word.is_path]
+
+    def note(self, option: Option, value: str) -> None:
+        """Remember that it has an option."""
+        self.names.add(option.name)
+        self.has_login |= option.name in ("--user", "--oauth2-bearer")
+        self.has_login |= option.name == "--header" and value.lower().startswith("authorization:")
+
+
+def parse_operations(arguments: Sequence[str], options: Options) -> list[Operation]:
+    """Divide a command line at each ``--next``, which is left out, and mark its paths.
+
+    Raises:
+        CommandError: a word is neither an option, nor its value, nor a path.
+    """
+    operations = [Operation()]
+    remaining = iter(arguments)
+    for word in remaining:
+        operation = operations[-1]
+        if word == "--":
+            operation.words += map(_path, remaining)
+        elif not word.startswith("-"):
+            operation.words.append(_path(word))
+        elif word.startswith("--"):
+            _add_long_option(operation, word, remaining, options)
+        else:
+            _add_short_options(operation, word, remaining, options)
+        if "--next" in operation.names:
+            operations.append(Operation())
+    return operations
+
+
+def _add_long_option(operation: Operation, word: str, remaining: Iterator[str], options: Options) -> None:
+    written, equals, value = word.partition("=")  # curl accepts this notation from 8.16 on
+    option = options.find(written)
+    words = [Word(word)]
+    if option.takes_value and not equals:
+        value = _value_of(written, remaining)
+        words.append(Word(value))
+    if option.name == "--url":
+        words = [Word(written), _path(value)]
+    if option.name != "--next":
+        operation.words += words
+    operation.note(option, value)
+
+
+def _add_short_options(operation: Operation, word: str, remaining: Iterator[str], options: Options) -> None:
+    """Add a word such as ``-s``, ``-sXPUT`` or ``-so``. The first option that takes a value ends it."""
+    words = [] if word == "-:" else [Word(word)]
+    for end, letter in enumerate(word[1:], start=2):
+        option, value = options.find(f"-{letter}"), word[end:]
+        if option.name == "--next" and words:
+            raise CommandError(f"write -: as a word of its own, not in {word}", Status.BAD_ARGUMENTS)
+        if option.takes_value and not value:
+            value = _value_of(f"-{letter}", remaining)
+            words.append(Word(value))
+        operation.note(option, value)
+        if option.takes_value:
+            break
+    operation.words += words
+
+
+def _value_of(written: str, remaining: Iterator[str]) -> str:
+    value = next(remaining, None)
+    if value is None:  # curl would take one of our own options for it
+        raise CommandError(f"{written} requires a value", Status.BAD_ARGUMENTS)
+    return value
+
+
+def _path(word: str) -> Word:
+    """A path, with those characters escaped that cannot be in a URL."""
+    if word.startswith("/"):
+        return Word(quote(os.fsencode(word), safe=_KEPT_IN_PATH), is_path=True)
+    # curl would take the word for another server's name, and send the credentials there.
+    if _URL.match(word):
+        hint = "name the server before the command: tkv --endpoints=URL curl /PATH"
+        raise CommandError("tkv curl takes paths, not URLs", Status.BAD_ARGUMENTS, hint)
+    hint = f"a path begins with a slash, as in /kv/{word.removeprefix('kv/') or 'KEY'}"
+    raise CommandError(f"{word!r} is not a path", Status.BAD_ARGUMENTS, hint)

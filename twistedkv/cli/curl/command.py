@@ -1,0 +1,153 @@
+"""``curl``: replaces this process by curl, so the streams, the signals and the exit status are curl's own.
+
+Each option that this module adds exists in curl 7.68.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+import signal
+import subprocess
+from collections.abc import Sequence
+from typing import Final, NoReturn
+from urllib.parse import quote, unquote
+
+import click
+from click.shell_completion import CompletionItem
+
+from twistedkv.cli.command import settings
+from twistedkv.cli.completion import complete_key
+from twistedkv.cli.connections.target import Target
+from twistedkv.cli.curl.arguments import Operation, Options, parse_operations
+from twistedkv.cli.curl.server import choose_endpoint, find_target, log_in
+from twistedkv.cli.failures import CommandError
+from twistedkv.cli.options import complete_file
+from twistedkv.client.transport.endpoints import Endpoint
+
+NOT_INSTALLED: Final = 127  # the exit status, as in a shell
+
+_KEYS_PATH: Final = "/kv/"
+_GATEWAY_PATH: Final = "/v3"
+_CONFIG_ESCAPES: Final = str.maketrans({"\\": "\\\\", '"': '\\"', "\n": "\\n", "\r": "\\r"})
+
+
+class _PassingCommand(click.Command):
+    """A command that gets all words after its name as they are, unless they only ask for its help."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        wants_help = args in ([], ["-h"], ["--help"]) and not ctx.resilient_parsing
+        return super().parse_args(ctx, ["--help"] if wants_help else ["--", *args])
+
+
+def _complete(context: click.Context, parameter: click.Parameter, incomplete: str) -> list[CompletionItem]:
+    """Complete a key after ``/kv/``, and otherwise a file name."""
+    if not incomplete.startswith(_KEYS_PATH):
+        return complete_file(context, parameter, incomplete)
+    keys = complete_key(context, parameter, unquote(incomplete.removeprefix(_KEYS_PATH), errors="surrogateescape"))
+    return [CompletionItem(_KEYS_PATH + quote(os.fsencode(key.value))) for key in keys]
+
+
+@click.command(cls=_PassingCommand, options_metavar="")
+@click.argument("words", nargs=-1, type=click.UNPROCESSED, metavar="[CURL-OPTIONS] /PATH...", shell_complete=_complete)
+def curl(words: tuple[str, ...]) -> None:
+    """Run curl with the server and certificates of tkv.
+
+    Give a path instead of a URL, such as /kv/KEY, /txn or /health. All options after "curl" are curl's, and so is the
+    exit status. Put the options of tkv, such as --endpoints, --profile and --user, before "curl".
+
+    Of several endpoints, the first that is ready gets the request. The path is not cleaned or expanded, the output is
+    not buffered, and there is no progress meter. Proxies in the environment are ignored.
+
+    \b
+    Examples:
+      tkv curl -X PUT -d on /kv/flags/dark-mode
+      tkv curl /kv/flags/dark-mode
+      tkv --profile=production curl -i '/kv/flags/?recursive'
+    """
+    program = shutil.which("curl")
+    if program is None:
+        raise CommandError("curl: command not found", NOT_INSTALLED, "install it, on Debian with `apt install curl`")
+    operations = parse_operations(words, _options_of(program))
+    if not any(each.paths or "--config" in each.names for each in operations):  # such as --version
+        _become(program, words)
+    chosen = settings()
+    target = find_target(chosen)
+    endpoint = choose_endpoint(target, chosen.dial_timeout)
+    first = words[0]
+    arguments = ["--disable"] if first == "--disable" or first.startswith("-q") else []  # it counts only in this place
+    for number, operation in enumerate(operations):
+        if number:
+            arguments.append("--next")
+        arguments += _default_options(operation)
+        arguments += _tls_options(operation, target) if endpoint.secure else []
+        arguments += _login_options(operation, target, endpoint, chosen.command_timeout)
+        arguments += _addressed(operation, endpoint)
+    _become(program, arguments)
+
+
+def _options_of(program: str) -> Options:
+    command = [program, "--disable", "--help", "all"]
+    environment = {**os.environ, "COLUMNS": "200"}  # curl fits its help to the terminal
+    done = subprocess.run(command, env=environment, stdin=subprocess.DEVNULL, capture_output=True, check=False)
+    if done.returncode:
+        raise CommandError(f"{program} cannot list its options: {os.fsdecode(done.stderr).strip()}")
+    return Options(os.fsdecode(done.stdout))
+
+
+def _default_options(operation: Operation) -> list[str]:
+    """They precede the user's options, which therefore override them."""
+    options = ["--path-as-is", "--globoff", "--no-buffer"]
+    options += ["--proxy", ""]  # like all other commands; a proxy would see the password of an http:// request
+    if "--progress-bar" not in operation.names:
+        options.append("--no-progress-meter")  # --silent would hide errors, too
+    return options
+
+
+def _tls_options(operation: Operation, target: Target) -> list[str]:
+    options, files = [], target.tls
+    if not target.verify:
+        options.append("--insecure")
+    elif files.trusted_ca_file:
+        # Without --capath, curl would also trust the CAs of the system.
+        options += ["--cacert", files.trusted_ca_file, "--capath", os.devnull]
+    if files.cert_file and "--cert" not in operation.names:
+        escaped = files.cert_file.replace("\\", "\\\\").replace(":", "\\:")  # a colon would begin a passphrase
+        options += ["--cert", escaped, "--key", files.key_file]
+    return options
+
+
+def _login_options(operation: Operation, target: Target, endpoint: Endpoint, timeout_s: float) -> list[str]:
+    if operation.has_login:
+        return []
+    token = target.token
+    if target.user and not token:
+        if not any(path.startswith(_GATEWAY_PATH) for path in operation.paths):
+            return _secret_option("user", f"{target.user}:{target.password}")
+        token = log_in(endpoint, target, timeout_s)  # etcd's gateway takes no password
+    return _secret_option("header", f"Authorization: {token}") if token else []
+
+
+def _secret_option(name: str, value: str) -> list[str]:
+    """Pass an option in a file in memory that curl inherits, because all users can see a command line."""
+    descriptor = os.memfd_create("curl", flags=0)
+    os.write(descriptor, os.fsencode(f'{name} = "{value.translate(_CONFIG_ESCAPES)}"\n'))
+    return ["--config", f"/dev/fd/{descriptor}"]
+
+
+def _addressed(operation: Operation, endpoint: Endpoint) -> list[str]:
+    """The user's words with URLs for their paths, and an option that leads every connection to the server.
+
+    Without that option, a redirection or a URL in a configuration file would take the credentials to another host.
+    """
+    url = f"{'https' if endpoint.secure else 'http'}://{endpoint.authority}"
+    words = [url + word.text if word.is_path else word.text for word in operation.words]
+    if endpoint.socket:
+        return ["--unix-socket", endpoint.socket, *words]
+    return [*words, "--connect-to", f"::{endpoint.authority}"]  # the first match counts, so the user's own comes first
+
+
+def _become(program: str, arguments: Sequence[str]) -> NoReturn:
+    for number in (signal.SIGPIPE, signal.SIGXFSZ):  # Python ignores them, which curl would inherit
+        signal.signal(number, signal.SIG_DFL)
+    os.execv(program, ["curl", *arguments])

@@ -1,0 +1,101 @@
+"""Does for curl what a channel does for other commands: chooses a server, renews the certificate, and logs in."""
+
+from __future__ import annotations
+
+from contextlib import closing
+from enum import Enum, auto
+from typing import TYPE_CHECKING, Final
+
+from twistedkv.cli.connections.oneshot import BlockingConnection, open_socket
+from twistedkv.cli.connections.target import Target
+from twistedkv.cli.failures import CommandError
+from twistedkv.cli.options import Settings
+from twistedkv.cli.session import run_connected
+from twistedkv.client.finding.target import lacks_certificates
+from twistedkv.client.transport.endpoints import ConnectError, Endpoint
+from twistedkv.client.transport.renewal import is_check_due
+from twistedkv.errors import AuthNotEnabledError, KVError
+from twistedkv.pb.methods import AUTH_STATUS, AUTHENTICATE
+from twistedkv.pb.rpc_pb2 import AuthenticateRequest, AuthStatusRequest
+from twistedkv.protocols.tls.contexts import CertificateError, client_context
+
+if TYPE_CHECKING:  # slow to import
+    from twistedkv.client.transport.channel import Channel
+
+CANNOT_CONNECT: Final = 7  # curl's exit status for it
+
+
+class _Health(Enum):
+    READY = auto()
+    NOT_READY = auto()  # such as a standby, a learner, or a member without a leader
+    UNREACHABLE = auto()
+
+
+def find_target(chosen: Settings) -> Target:
+    """The servers and credentials. This connects only if DNS names the servers, or if certificates are due or missing.
+
+    Raises:
+        CommandError: no certificates were found, and no server answers without them.
+    """
+    target = Target.of(chosen)
+    # Without certificates, an address means http://. But its member may be starting, or belong to another user.
+    is_guess = lacks_certificates(chosen) and any("://" not in each.text for each in target.endpoints)
+    if not (is_guess or chosen.discovery_srv or is_check_due(target.tls)):
+        return target
+
+    async def connect(channel: Channel) -> None:
+        try:
+            await channel.unary(AUTH_STATUS, AuthStatusRequest())
+        except KVError as error:  # otherwise curl's own request will show what is wrong
+            if is_guess and isinstance(error, ConnectError):
+                raise CommandError(error.text, CANNOT_CONNECT) from None
+
+    run_connected(connect)
+    return Target.of(chosen)  # with the servers and certificates that the channel has found
+
+
+def choose_endpoint(target: Target, timeout_s: float) -> Endpoint:
+    """The first server that is ready, or else the first that answers, or else the first. curl reports its error."""
+    if len(target.endpoints) == 1:
+        return target.endpoints[0]
+    answering = []
+    for endpoint in target.endpoints:
+        health = _health_of(endpoint, target, timeout_s)
+        if health is _Health.READY:
+            return endpoint
+        if health is _Health.NOT_READY:
+            answering.append(endpoint)
+    return (answering or target.endpoints)[0]
+
+
+def log_in(endpoint: Endpoint, target: Target, timeout_s: float) -> str:
+    """A token for the user's password; empty if authentication is disabled.
+
+    Raises:
+        CommandError: the server cannot be reached.
+        KVError: it refuses the login.
+    """
+    request = AuthenticateRequest(name=target.user, password=target.password)
+    try:
+        context = client_context(target.tls, verify=target.verify) if endpoint.secure else None
+        with BlockingConnection(endpoint, context, timeout_s) as connection:
+            return connection.unary(AUTHENTICATE, request, timeout_s).token
+    except AuthNotEnabledError:
+        return ""
+    except (OSError, CertificateError) as error:
+        raise CommandError(f"cannot log in at {endpoint}: {error}", CANNOT_CONNECT) from None
+
+
+def _health_of(endpoint: Endpoint, target: Target, timeout_s: float) -> _Health:
+    """Ask as a load balancer does. That needs no user, and leaves no line in the audit log."""
+    from http.client import HTTPConnection, HTTPException  # slow to import
+
+    try:
+        context = client_context(target.tls, ("http/1.1",), target.verify) if endpoint.secure else None
+        with closing(HTTPConnection(endpoint.host, endpoint.port)) as connection:
+            connection.sock = open_socket(endpoint, context, timeout_s)
+            connection.request("GET", "/readyz")
+            with connection.getresponse() as response:
+                return _Health.READY if response.status == 200 else _Health.NOT_READY
+    except (OSError, CertificateError, HTTPException):
+        return _Health.UNREACHABLE
