@@ -8,6 +8,7 @@ from tests import ROOT
 from tests.support.documentation import DocumentationCase
 
 _PROGRAM = re.compile(r"^```python\n.*?^```$", re.DOTALL | re.MULTILINE)
+_WITH_CURL = re.compile(r"^```console\n\$ tkv curl .*?^```$", re.DOTALL | re.MULTILINE)
 _PRINTED = re.compile(r"print\(.*\)  # (.*\n)")  # the comment is the output
 
 
@@ -21,6 +22,8 @@ class ReadmeTests(DocumentationCase):
     def test_readme(self) -> None:
         """``make serve`` starts a member that ``tkv`` and the program can use, and ``tkv cluster`` starts three."""
         page = _PROGRAM.sub(with_command_to_run_it, (ROOT / "README.md").read_text())
+        # This tier needs only Python. tests/system/docs/test_http_page.py runs the block with curl.
+        page = _WITH_CURL.sub("", page)
         for command in ("make serve", "$ tkv put", "$ tkv get", "$ python readme.py"):
             self.assertIn(f"\n{command}", page)  # otherwise there would be nothing to run
         self.run_page(page)

@@ -18,6 +18,7 @@ WITH_A_MEMBER: Final = ("troubleshooting.md", "sql.md", "cli.md", "console.md")
 RUN_BY: Final = {
     "backup.md": "tests/long/test_drills.py",
     "from-etcd.md": "tests/compat/tools/test_from_etcd_page.py",
+    "http.md": "tests/system/docs/test_http_page.py",
     "install.md": "tests/install/test_packaging.py",
     "kubernetes.md": "tests/kubernetes/test_page.py",
     "mysql.md": "tests/mysql/test_setup_page.py",
@@ -43,6 +44,7 @@ class PageTests(DocumentationCase):
     def test_pages_with_a_member(self) -> None:
         """The pages whose reader has a member with a key already. They share one member, which saves its starts."""
         require("sqlite3", package="sqlite3")
+        require("curl", package="curl")
         program = self.directory / "backup.sh"  # cli.md runs the reader's script and editor
         program.write_text("#!/bin/sh\n")
         program.chmod(0o755)
