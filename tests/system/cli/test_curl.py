@@ -7,6 +7,7 @@ import shutil
 import signal
 import subprocess
 import sys
+from base64 import b64encode
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from threading import Thread
@@ -108,7 +109,9 @@ class MemberTests(_Case):
         self.assertIn("login-required", self.tkv(*login, "curl", "--user", "root:wrong", "/kv/a"))
         process = Path("/proc", str(self.open_stream(*login).pid))
         self.assertEqual((process / "comm").read_text(), "curl\n")
-        self.assertNotIn(b'se"cr', (process / "cmdline").read_bytes() + (process / "environ").read_bytes())
+        visible = (process / "cmdline").read_bytes() + (process / "environ").read_bytes()
+        for secret in (_PASSWORD.encode(), b64encode(f"root:{_PASSWORD}".encode())):
+            self.assertNotIn(secret, visible)
 
     def test_unix_socket(self) -> None:
         """A member can be reached by its socket."""

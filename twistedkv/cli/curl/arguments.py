@@ -21,6 +21,7 @@ from twistedkv.cli.options import GLOBAL_OPTIONS
 _HELP_LINE: Final = re.compile(r"^ +(?:-(?P<letter>\S), )?(?P<name>--[\w.-]+)(?P<value> [<\[])?", re.MULTILINE)
 # The help of curl 7.68 does not show that these take a value.
 _WITH_UNLISTED_VALUE: Final = ("--parallel-max", "--quote", "--request-target", "--stderr", "--tlspassword")
+_LOGINS: Final = ("--user", "--oauth2-bearer", "--netrc", "--netrc-file", "--netrc-optional")
 _EXPANDING: Final = "--expand-"  # from curl 8.3 on, the value of --expand-data is that of --data with variables
 _KEPT_IN_PATH: Final = "!\"$%&'()*+,/:;<=>?@[\\]^`{|}"  # not "#", because curl would drop the rest of the key
 _URL: Final = re.compile(r"[a-zA-Z]+://|[^/]*:[0-9]+(?:/|$)")
@@ -89,7 +90,7 @@ class Operation:
     def note(self, option: Option, value: str) -> None:
         """Remember that it has an option."""
         self.names.add(option.name)
-        self.has_login |= option.name in ("--user", "--oauth2-bearer")
+        self.has_login |= option.name in _LOGINS
         self.has_login |= option.name == "--header" and value.lower().startswith("authorization:")
 
 

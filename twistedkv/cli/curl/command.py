@@ -9,6 +9,7 @@ import os
 import shutil
 import signal
 import subprocess
+from base64 import b64encode
 from collections.abc import Sequence
 from typing import Final, NoReturn
 from urllib.parse import quote, unquote
@@ -29,7 +30,6 @@ NOT_INSTALLED: Final = 127  # the exit status, as in a shell
 
 _KEYS_PATH: Final = "/kv/"
 _GATEWAY_PATH: Final = "/v3"
-_CONFIG_ESCAPES: Final = str.maketrans({"\\": "\\\\", '"': '\\"', "\n": "\\n", "\r": "\\r"})
 
 
 class _PassingCommand(click.Command):
@@ -118,21 +118,21 @@ def _tls_options(operation: Operation, target: Target) -> list[str]:
 
 
 def _login_options(operation: Operation, target: Target, endpoint: Endpoint, timeout_s: float) -> list[str]:
-    if operation.has_login:
+    """Pass the credentials in a file in memory that curl inherits, because all users can see a command line."""
+    authorization = "" if operation.has_login else _authorization(operation, target, endpoint, timeout_s)
+    if not authorization:
         return []
-    token = target.token
-    if target.user and not token:
-        if not any(path.startswith(_GATEWAY_PATH) for path in operation.paths):
-            return _secret_option("user", f"{target.user}:{target.password}")
-        token = log_in(endpoint, target, timeout_s)  # etcd's gateway takes no password
-    return _secret_option("header", f"Authorization: {token}") if token else []
+    descriptor = os.memfd_create("authorization", flags=0)
+    os.write(descriptor, os.fsencode(f"Authorization: {authorization}\n"))
+    return ["--header", f"@/dev/fd/{descriptor}"]  # curl 7.68 would apply a --config to the first operation
 
 
-def _secret_option(name: str, value: str) -> list[str]:
-    """Pass an option in a file in memory that curl inherits, because all users can see a command line."""
-    descriptor = os.memfd_create("curl", flags=0)
-    os.write(descriptor, os.fsencode(f'{name} = "{value.translate(_CONFIG_ESCAPES)}"\n'))
-    return ["--config", f"/dev/fd/{descriptor}"]
+def _authorization(operation: Operation, target: Target, endpoint: Endpoint, timeout_s: float) -> str:
+    if target.token or not target.user:
+        return target.token
+    if any(path.startswith(_GATEWAY_PATH) for path in operation.paths):
+        return log_in(endpoint, target, timeout_s)  # etcd's gateway takes no password
+    return f"Basic {b64encode(os.fsencode(f'{target.user}:{target.password}')).decode()}"
 
 
 def _addressed(operation: Operation, endpoint: Endpoint) -> list[str]:
