@@ -47,6 +47,7 @@ check: .venv/.dev .venv/.protoc ## Check style, types and generated files.
 	$(PROTOC_PY) tools/protobuf.py --check
 	$(PY) -m tools.configuration | diff -u docs/configuration.md -
 	$(PY) -m tools.manpage | diff -u man/twistedkv.1 -
+	$(PY) -m tools.openapi | diff -u twistedkv/api/rest/openapi.json -
 
 check-console: tools/console/node_modules ## Check style and types of the console's JavaScript. Needs Node.js and npm.
 	npm --prefix tools/console --silent run check
@@ -54,7 +55,7 @@ check-console: tools/console/node_modules ## Check style and types of the consol
 vendor: tools/console/node_modules ## Bundle the console's editor, CodeMirror, again. Needs Node.js and npm.
 	npm --prefix tools/console --silent run vendor
 
-test-system: .venv/.dev helm seaweedfs ## Test real processes and the manual's examples. Needs etcdctl, curl, faketime, Prometheus, nginx and dig.
+test-system: .venv/.dev helm seaweedfs openapi-tools ## Test real processes and the manual's examples. Needs etcdctl, curl, faketime, Prometheus, nginx, dig and Node.js.
 	$(TIER) tests.system
 
 test-postgresql: .venv/.dev helm ## Test with PostgreSQL and PgBouncer.
@@ -98,6 +99,9 @@ helm: .venv/.dev ## Install Helm for the tests of the chart with micromamba, unl
 seaweedfs: .venv/.dev ## Install SeaweedFS, an S3 server for the tests of backups, with micromamba, unless it is there.
 	-$(PY) -m tests.support.servers.s3
 
+openapi-tools: .venv/.dev ## Install Schemathesis and a generator of clients for the tests, once, and print their Python.
+	-@$(PY) -m tests.support.openapi
+
 hostile: .venv/.dev ## Attack a member in ten ways, and measure the effect on other clients.
 	$(PY) -m bench.hostile
 
@@ -133,12 +137,14 @@ bench-replicas: .venv/.dev ## Measure how much work two replicas take off a lead
 bench-services: .venv/.dev ## Measure DNS, registrations and templates with 10,000 instances of 500 services.
 	$(PY) -m bench.services
 
-generate: .venv/.dev .venv/.protoc ## Regenerate the protobuf modules, docs/configuration.md and the man page.
+generate: .venv/.dev .venv/.protoc ## Regenerate the protobuf modules, docs/configuration.md, the man page and openapi.json.
 	$(PROTOC_PY) tools/protobuf.py
 	$(PY) -m tools.configuration > docs/configuration.md.new
 	mv docs/configuration.md.new docs/configuration.md
 	$(PY) -m tools.manpage > man/twistedkv.1.new
 	mv man/twistedkv.1.new man/twistedkv.1
+	$(PY) -m tools.openapi > twistedkv/api/rest/openapi.json.new
+	mv twistedkv/api/rest/openapi.json.new twistedkv/api/rest/openapi.json
 
 clean: ## Remove .venv and all build products, but not the data of `make serve`.
 	rm -rf .venv build dist _trial_temp* .mypy_cache .ruff_cache .hypothesis .coverage twistd.log tools/console/node_modules

@@ -88,7 +88,7 @@ class NginxTests(HTTPCase):
             self.assertEqual(curl.get("/kv/a").body, value)
 
     def test_gzip(self) -> None:
-        """Compression makes entity tags weak. They still work, and events still arrive at once."""
+        """Compression makes entity tags weak. They still work for reads, and events still arrive at once."""
         curl = self.through("gzip")
         stream = curl.stream("/kv/a")
         curl.put("/kv/a", b"1")

@@ -23,7 +23,14 @@ class Conditions(NamedTuple):
 
     def check_match(self, tag: str) -> None:
         """Raise a Problem unless the state with this tag passes ``If-Match``."""
-        if self.match is not None and not (tag != ABSENT and (tag in self.match or ANY in self.match)):
+        if self.match is None:
+            return
+        if tag == ABSENT:
+            raise precondition_failed(tag)
+        if not self.match:
+            detail = "If-Match has no strong ETag. If a proxy has made it weak (W/), send KV-Mod-Revision instead."
+            raise Problem(Kind.PRECONDITION_FAILED, detail, [etag(tag)])
+        if tag not in self.match and ANY not in self.match:
             raise precondition_failed(tag)
 
     def check_change(self, tag: str) -> None:
@@ -38,8 +45,10 @@ class Conditions(NamedTuple):
         return tag in known or (tag != ABSENT and ANY in known)
 
     def is_unchanged(self, tag: str) -> bool:
-        """Whether a long poll waits in this state. A client without a tag has nothing, so it waits for the key."""
-        return self.is_known(tag) if self.none_match else tag == ABSENT
+        """Whether a long poll waits in this state. ``*`` and the tag of no value count only if they are alone."""
+        if tag != ABSENT and tag in (self.none_match or ()):
+            return True
+        return self.none_match == ((ABSENT,) if tag == ABSENT else (ANY,))
 
 
 NO_CONDITIONS: Final = Conditions()

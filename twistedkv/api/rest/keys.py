@@ -67,7 +67,7 @@ class Keys:
         pairs = response.kvs
         if not pairs:
             fields = [etag(ABSENT), (b"KV-Revision", b"%d" % revision)]
-            if request.wait_s and conditions.is_known(ABSENT):
+            if request.wait_s and conditions.is_unchanged(ABSENT):
                 return Reading(ABSENT, Answer(304, Fields(fields), b""))
             return Reading(ABSENT, _not_found(key, fields).answer())
         pair = pairs[0]

@@ -33,6 +33,7 @@ class Kind(Enum):
     PRECONDITION_FAILED = ("precondition-failed", 412)
     TOO_LARGE = ("too-large", 413)
     UNSUPPORTED_ENCODING = ("unsupported-encoding", 415)
+    CONTRADICTORY = ("contradictory", 422)
     TOO_MANY_REQUESTS = ("too-many-requests", 429)
     INTERNAL_ERROR = ("internal-error", 500)
     UNAVAILABLE = ("unavailable", 503)
@@ -95,7 +96,7 @@ def quoted(text: str | bytes) -> str:
 _WRONG_PASSWORD: Final = (Kind.LOGIN_REQUIRED, "The user name or the password is wrong.")
 _OLD_TOKEN: Final = (
     Kind.LOGIN_REQUIRED,
-    "The token is not valid, or no longer. Get a new one from POST /v3/auth/authenticate, or send a password.",
+    "The token is not valid, or no longer. Send a password instead, or get a new token from /v3/auth/authenticate.",
 )
 _EXPLANATIONS: Final[Mapping[type[KVError], tuple[Kind, str]]] = {
     errors.UserEmptyError: (
@@ -126,7 +127,7 @@ _EXPLANATIONS: Final[Mapping[type[KVError], tuple[Kind, str]]] = {
         "one revision can hold. Divide it.",
     ),
     errors.DuplicateKeyError: (
-        Kind.INVALID_REQUEST,
+        Kind.CONTRADICTORY,
         "One list of operations puts a key twice, or puts and deletes it. Change each key only once.",
     ),
     errors.NoSpaceError: (

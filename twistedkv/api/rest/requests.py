@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 from urllib.parse import quote, unquote_to_bytes, urlencode
 
 from twistedkv.api.rest.conditions import NO_CONDITIONS, Conditions, parse_conditions
-from twistedkv.api.rest.problems import invalid, quoted
+from twistedkv.api.rest.problems import Kind, Problem, invalid, quoted
 from twistedkv.api.v2.access import Credentials, basic_credentials
 from twistedkv.gocompat.durations import parse_duration_s
 from twistedkv.pb.keys import prefix_range
@@ -104,7 +104,7 @@ def parse_request(path: str, query: str, allowed: Collection[str], conditions: C
     naming = ["prefix"] if is_directory else [] if name else ["key"]
     parameters = parse_parameters(query, [*naming, *allowed])
     if "rev" in parameters and "at" in parameters:
-        raise invalid("The parameters rev and at both choose a revision. Leave out one of them.")
+        raise Problem(Kind.CONTRADICTORY, "The parameters rev and at both choose a revision. Leave out one of them.")
     for each in naming:
         if parameters.get(each) == b"":  # a variable that is not set must not turn into "all keys"
             raise invalid(f"The parameter {each} is empty. Give it a value.")

@@ -95,8 +95,8 @@ class UserTests(RestCase):
         ):
             self.setUp()
             roots, poll, stream = self.connect("root"), self.connect(), self.connect()
-            roots.send("GET", "/kv/own/b?wait=9")
-            self.assertIsNone(poll.send("GET", "/kv/own/b?wait=9", ANN))
+            roots.send("GET", "/kv/own/b?wait=9", 'If-None-Match: "0"')
+            self.assertIsNone(poll.send("GET", "/kv/own/b?wait=9", 'If-None-Match: "0"', ANN))
             stream.send("GET", "/kv/own/", STREAM, ANN)
             self.member.begin(name, request, "root")
             self.member.begin("Put", pb.PutRequest(key=b"own/b", value=b"secret"), "root")

@@ -145,7 +145,7 @@ class RefusalTests(RestCase):
         self.put("/kv/a/b")
         targets = {
             "GET": "/kv /kv?key= /kv/a?key=b /kv/a?recursive /kv/a?Rev=1 /kv/a?rev=0 /kv/a?rev=-1 /kv/a?rev=1&rev=1 "
-            "/kv/a?rev=1&at=1s /kv/a?at= /kv/a?at=%FF /kv/a?wait=soon /kv/a?wait=2h /kv/100% /kv?key=%z "
+            "/kv/a?at= /kv/a?at=%FF /kv/a?wait=soon /kv/a?wait=2h /kv/100% /kv?key=%z "
             "/kv/a/?limit=10001 /kv/a/?recursive=maybe /kv/a?ttl=1 /openapi.json?a",
             "PUT": "/kv/a?ttl=0 /kv/a?ttl= /kv/a?ttl=-1 /kv/a?ttl=1d /kv/a?ttl=9000000001 /kv/a?rev=1 /kv/a?value=1",
             "DELETE": "/kv/a/ /kv/ /kv/a/?recursive=false /kv/a?recursive /kv/?recursive&prefix=",
@@ -157,6 +157,7 @@ class RefusalTests(RestCase):
                 self.assert_problem(response, 400, "invalid-request")
         for header in ('If-Match: "1', 'If-Match: "1" "2"', f"If-Match: {'1,' * 40}", "Content-Range: bytes 0-0/2"):
             self.assert_problem(self.put("/kv/a", b"1", header), 400, "invalid-request")
+        self.assert_problem(self.get("/kv/a?rev=1&at=1s"), 422, "contradictory")
         self.assert_problem(self.put("/kv/a", b"1", "Content-Encoding: gzip"), 415, "unsupported-encoding")
         self.assertEqual(self.member.store.revision, 2)
 

@@ -8,13 +8,14 @@ from tests.support.services import ME
 from twistedkv.api.rest import polls
 from twistedkv.pb import rpc_pb2 as pb
 
+ABSENT = '"0"'
+
 
 class PollTests(RestCase):
-    def poll(self, target: str, tag: str | None, wait: str = "30s") -> Connection:
+    def poll(self, target: str, tag: str = ABSENT, wait: str = "30s") -> Connection:
         """Begin a poll that has to wait."""
         connection = self.connect()
-        headers = [] if tag is None else [f"If-None-Match: {tag}"]
-        self.assertIsNone(connection.send("GET", f"{target}?wait={wait}", *headers))
+        self.assertIsNone(connection.send("GET", f"{target}?wait={wait}", f"If-None-Match: {tag}"))
         return connection
 
     def assert_nothing_waits(self) -> None:
@@ -33,9 +34,11 @@ class PollTests(RestCase):
             tag = response.etag
         self.assert_nothing_waits()
 
-    def test_without_a_tag(self) -> None:
-        """It waits for the key to exist. With *, it waits for the key to go, as for a lock."""
-        waiting = self.poll("/kv/a", None)
+    def test_other_conditions(self) -> None:
+        """Without one, nothing waits. A list waits while it has the tag, and * for the key to go, as for a lock."""
+        self.assertEqual(self.get("/kv/a?wait=9").status, 404)
+        self.poll("/kv/b", f'"1", {self.put("/kv/b").etag}')
+        waiting = self.poll("/kv/a")
         self.put("/kv/a?ttl=5", b"1")
         self.assertEqual((waiting.response().body, self.get("/kv/a?wait=9").body), (b"1", b"1"))
         waiting = self.poll("/kv/a", "*")
@@ -47,19 +50,15 @@ class PollTests(RestCase):
     def test_time_is_up(self) -> None:
         """Each poll ends at its own time, also if it was woken in vain."""
         tag = self.put("/kv/a").etag
-        first, absent, untagged = (
-            self.poll("/kv/a", tag, "2s"),
-            self.poll("/kv/b", '"0"', "2"),
-            self.poll("/kv/b", None, "2"),
-        )
+        first, absent = self.poll("/kv/a", tag, "2s"), self.poll("/kv/b", ABSENT, "2")
         self.pass_time(1)
         second = self.poll("/kv/a", tag, "2s")
         self.member.begin("Put", pb.PutRequest(key=b"b"))
         self.member.begin("DeleteRange", pb.DeleteRangeRequest(key=b"b"))
         self.pass_time(0.9)
-        self.assertEqual([each.response() for each in (first, absent, untagged)], [None] * 3)
+        self.assertEqual([each.response() for each in (first, absent)], [None, None])
         self.pass_time(0.2)
-        self.assertEqual([each.response().status for each in (first, absent, untagged)], [304, 304, 404])
+        self.assertEqual([each.response().status for each in (first, absent)], [304, 304])
         self.assertIsNone(second.response())
         self.pass_time(1)
         self.assertEqual(second.response().etag, tag)
@@ -105,23 +104,23 @@ class PollTests(RestCase):
 
     def test_limit(self) -> None:
         """A client that disconnects frees its place."""
-        waiting = self.poll("/kv/a", None)
+        waiting = self.poll("/kv/a")
         self.patch(polls, "MAX_POLL_BYTES", self.member.rest.polls.waiting_bytes)
-        self.assert_problem(self.get("/kv/b?wait=9"), 429, "too-many-requests")
+        self.assert_problem(self.get("/kv/b?wait=9", f"If-None-Match: {ABSENT}"), 429, "too-many-requests")
         waiting.close()
         self.assert_nothing_waits()
-        self.poll("/kv/b", None)
+        self.poll("/kv/b")
 
     def test_lost_leader(self) -> None:
         """A poll survives an election. Without a leader it ends, and never claims that nothing has changed."""
         self.start(started(ME), started(0xB), started(0xC))
-        long = self.poll("/kv/a", '"0"')
+        long = self.poll("/kv/a", ABSENT)
         self.member.lose_leader()
         self.pass_time(0.5)
         self.member.lead()
         self.pass_time(5)
         self.assertIsNone(long.response())
-        short = self.poll("/kv/a", '"0"', "1s")
+        short = self.poll("/kv/a", ABSENT, "1s")
         self.member.lose_leader()
         self.pass_time(1.1)
         self.assert_problem(short.response(), 503, "unavailable")
@@ -130,8 +129,8 @@ class PollTests(RestCase):
 
     def test_stop(self) -> None:
         """A member that stops answers its polls, and lets no new one wait."""
-        waiting = self.poll("/kv/a", None)
+        waiting = self.poll("/kv/a")
         self.member.rest.end_polls()
-        for response in (waiting.response(), self.get("/kv/a?wait=9")):
+        for response in (waiting.response(), self.get("/kv/a?wait=9", f"If-None-Match: {ABSENT}")):
             self.assert_problem(response, 503, "unavailable")
         self.assert_nothing_waits()

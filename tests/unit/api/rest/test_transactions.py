@@ -80,7 +80,7 @@ class TransactionTests(RestCase):
             '{"key": "a", "key_base64": "YQ==", "exists": true}',
         )
         operations = (
-            *('{"key": "a"}', '{"op": "put", "key": "a"}', '{"op": "put", "key": "a", "value": 1}', f"{put}, {put}"),
+            *('{"key": "a"}', '{"op": "put", "key": "a"}', '{"op": "put", "key": "a", "value": 1}'),
             *('{"op": "delete", "prefix": ""}', '{"op": "delete", "prefix": "a", "key": "b"}'),
         )
         bodies = [
@@ -91,6 +91,8 @@ class TransactionTests(RestCase):
         for body in (b"\xff{}", *map(str.encode, bodies)):
             response = self.http("POST", "/txn", body=body)
             self.assertEqual((response.status, response.json.get("code")), (400, "invalid-request"), body)
+        twice = f'{{"then": [{put}, {put}]}}'.encode()
+        self.assert_problem(self.http("POST", "/txn", body=twice), 422, "contradictory")
         self.assertEqual(self.http("POST", "/txn", 'If-Match: "1"', body=b"{}").status, 400)
         self.assertEqual(self.member.store.revision, 1)
 
