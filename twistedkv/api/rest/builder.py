@@ -13,10 +13,10 @@ from twistedkv.api.rest.keys import Keys
 from twistedkv.api.rest.leases import Leases
 from twistedkv.api.rest.origins import Origins
 from twistedkv.api.rest.past import Past
-from twistedkv.api.rest.polls import Polls
 from twistedkv.api.rest.site import Resources, RestSite
-from twistedkv.api.rest.streams import Streams
 from twistedkv.api.rest.transactions import Transactions
+from twistedkv.api.rest.watching.polls import Polls
+from twistedkv.api.rest.watching.streams import Streams
 from twistedkv.api.services.builder import reader_of
 from twistedkv.protocols.rpc import CallObserver, MethodTable
 from twistedkv.protocols.status import LogFailure

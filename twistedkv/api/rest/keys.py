@@ -10,9 +10,9 @@ from twistedkv.api.rest.documents import lease_text
 from twistedkv.api.rest.exchange import Exchange
 from twistedkv.api.rest.leases import Leases
 from twistedkv.api.rest.past import Past
-from twistedkv.api.rest.polls import Reading
 from twistedkv.api.rest.problems import Kind, Problem, quoted
 from twistedkv.api.rest.requests import MAX_REVISION, Request
+from twistedkv.api.rest.watching.polls import Reading
 from twistedkv.errors import Code, KVError
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.kv_pb2 import KeyValue

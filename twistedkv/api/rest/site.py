@@ -15,11 +15,11 @@ from twistedkv.api.rest.directories import Directories
 from twistedkv.api.rest.exchange import Exchange, Services, Work
 from twistedkv.api.rest.keys import Keys
 from twistedkv.api.rest.origins import PREFLIGHT, PROTECTION, Origins
-from twistedkv.api.rest.polls import Polls, Resource
 from twistedkv.api.rest.problems import Kind, Problem, invalid, problem_of, quoted
 from twistedkv.api.rest.requests import KEYS_PATH, Headers, Request, parse_headers, parse_parameters, parse_request
-from twistedkv.api.rest.streams import Streams, refusal
 from twistedkv.api.rest.transactions import Transactions
+from twistedkv.api.rest.watching.polls import Polls, Resource
+from twistedkv.api.rest.watching.streams import Streams, refusal
 from twistedkv.errors import KVError, RequestTooLargeError
 from twistedkv.protocols.http import JSON, Answer, Fields, Fixed, Outlet, RequestHead, Route, bodiless
 from twistedkv.protocols.rpc import Peer

@@ -5,7 +5,7 @@ from __future__ import annotations
 from tests.support.membercase import started
 from tests.support.rest import Connection, RestCase
 from tests.support.services import ME
-from twistedkv.api.rest import polls
+from twistedkv.api.rest.watching import polls
 from twistedkv.pb import rpc_pb2 as pb
 
 ABSENT = '"0"'

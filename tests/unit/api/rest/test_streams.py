@@ -5,8 +5,8 @@ from __future__ import annotations
 from tests.support.membercase import started
 from tests.support.rest import STREAM, Connection, Event, RestCase, parse_events
 from tests.support.services import ME
-from twistedkv.api.rest import events
-from twistedkv.api.rest.streams import HEARTBEAT_S
+from twistedkv.api.rest.watching import events
+from twistedkv.api.rest.watching.streams import HEARTBEAT_S
 from twistedkv.pb import rpc_pb2 as pb
 
 

@@ -11,12 +11,12 @@ from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.python.failure import Failure
 
-from twistedkv.api.rest import events
-from twistedkv.api.rest.events import Cursor, Encoded, Position
 from twistedkv.api.rest.exchange import Exchange
 from twistedkv.api.rest.past import Past
 from twistedkv.api.rest.problems import Kind, Problem
 from twistedkv.api.rest.requests import Request
+from twistedkv.api.rest.watching import events
+from twistedkv.api.rest.watching.events import Cursor, Encoded, Position
 from twistedkv.errors import Code, FutureRevisionError, KVError, RPCError, error_of
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.methods import WATCH
