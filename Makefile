@@ -122,6 +122,7 @@ takeover: .venv/.dev etcd ## Replace a stopped etcd cluster that has a million k
 bench: .venv/.dev etcd ## Compare a member with etcd on this machine, also under Kubernetes, and the storages with each other.
 	$(PY) -m bench --chart=docs/images/performance.svg
 	$(PY) -m bench --members=3 --rows=put-50x1,put-10x20,range-50x1,range-10x20,put-1x1,range-1x1
+	$(PY) -m bench.polls
 	$(PY) -m bench.storages
 	$(PY) -m bench.kubernetes
 

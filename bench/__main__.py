@@ -4,8 +4,9 @@ Each pass starts both servers, fills them, and runs every row on one and then on
 slower or faster meanwhile does so for both. The next pass begins with the other server, and the one whose turn it is
 not is suspended. Both get the same certificates and the same load from the same client. With ``--members 3`` a server
 is a cluster, the load goes to its leader, and the CPU time is that of all members. The rows with users have servers of
-their own, and so have those about the v2 API, which compare with etcd 3.5, the last to have it. The table goes to
-standard output as Markdown, progress to standard error.
+their own, and so have those about the v2 API, which compare with etcd 3.5, the last to have it. etcd has no
+HTTP API like ours, so in those rows it gets the same load through its gateway, or its v2 API for long polls. The table
+goes to standard output as Markdown, progress to standard error.
 """
 
 from __future__ import annotations
@@ -14,20 +15,19 @@ import argparse
 import asyncio
 import os
 import platform
-import resource
 import subprocess
 import sys
 import tempfile
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from importlib import metadata
 from itertools import groupby, product
 from pathlib import Path
 
 import twistedkv
 from bench.etcd import TwoPortEtcdProcess
-from bench.load import Job, Result, run_in_process
+from bench.load import Job, Result, allow_open_files, run_in_process
 from bench.report import Figures, chart, tables
 from tests.support.clients.library import client_of
 from tests.support.clients.users import PASSWORD, enable_users
@@ -64,6 +64,19 @@ class Row:
     puts: int = 0  # see Job
     keys: int | None = None  # what it is about at most; all that are filled in
     user: str = ""  # authentication is enabled, and names the user by "token" or "certificate"
+    in_turn: bool = False  # see Job; all keys are filled in for each pass, so that no cache holds all request heads
+    on_etcd: str = ""  # the row that etcd runs instead, because it does not have this API
+
+    def on(self, server: str) -> Row:
+        """The load that a server gets for this row."""
+        if server != "etcd" or not self.on_etcd:
+            return self
+        return replace(_ROW[self.on_etcd], keys=self.keys, in_turn=self.in_turn)
+
+    @property
+    def needs_v2(self) -> bool:
+        """Whether etcd must have the v2 API."""
+        return self.on("etcd").api == "v2"
 
 
 ROWS = (
@@ -87,6 +100,42 @@ ROWS = (
     Row("v2-get", "v2 get, 50 connections x 1", "get", 50, 1, api="v2"),
     Row("v2-get-hot", "v2 get of one key, 50 connections x 1", "get", 50, 1, api="v2", keys=1),
     Row("v2-fanout", "v2 wait: one set to 1,000 long polls, events", "fanout", 1000, 1, api="v2", puts=1),
+    Row(
+        "http-fanout",
+        "HTTP wait: one PUT to 1,000 long polls, events",
+        "fanout",
+        1000,
+        1,
+        api="http",
+        puts=1,
+        on_etcd="v2-fanout",
+    ),
+    Row("gateway-put-all", "Gateway put, each key in turn", "put", 50, 1, api="gateway", in_turn=True),
+    Row("http-put", "HTTP PUT, each key in turn", "put", 50, 1, api="http", in_turn=True, on_etcd="gateway-put"),
+    Row(
+        "http-put-hot",
+        "HTTP PUT, 1,000 keys in turn",
+        "put",
+        50,
+        1,
+        api="http",
+        keys=1000,
+        in_turn=True,
+        on_etcd="gateway-put",
+    ),
+    Row("gateway-range-all", "Gateway range, each key in turn", "range", 50, 1, api="gateway", in_turn=True),
+    Row("http-get", "HTTP GET, each key in turn", "get", 50, 1, api="http", in_turn=True, on_etcd="gateway-range"),
+    Row(
+        "http-get-hot",
+        "HTTP GET, 1,000 keys in turn",
+        "get",
+        50,
+        1,
+        api="http",
+        keys=1000,
+        in_turn=True,
+        on_etcd="gateway-range",
+    ),
     Row("put-token", "Put by a user with a token, 50 connections x 1", "put", 50, 1, user="token"),
     Row("range-token", "Range by a user with a token, 50 connections x 1", "range", 50, 1, user="token"),
     Row("put-certificate", "Put by the user of a certificate, 50 connections x 1", "put", 50, 1, user="certificate"),
@@ -130,7 +179,8 @@ class Bench:
         names: of the servers, in the order of their turns.
         seconds: of load for each row and pass.
         passes: turns of each server.
-        keys: that the first pass fills in, and whose memory is measured; later passes fill in a tenth.
+        keys: that the first pass fills in, and whose memory is measured; later passes fill in a tenth, except for
+            the rows that ask for each key in turn.
         plaintext: measure without TLS.
         members: of each cluster.
     """
@@ -170,17 +220,17 @@ class Bench:
 
     def _by_server(self) -> list[list[Row]]:
         """The rows for each server. Those with users are separate, because older servers are slower with them."""
-        return [list(rows) for _, rows in groupby(self._rows, lambda row: (row.user, row.api == "v2"))]
+        return [list(rows) for _, rows in groupby(self._rows, lambda row: (row.user, row.needs_v2, row.in_turn))]
 
     def _cluster(self, name: str, directory: Path, rows: Sequence[Row]) -> ClusterOfProcesses:
         kind, options = _SERVERS[name], ()
-        if rows[0].api == "v2" and name == "etcd":
+        if rows[0].needs_v2 and name == "etcd":
             kind, options = EtcdProcess, V2_OPTIONS[EtcdProcess]
         return ClusterOfProcesses(directory, [kind] * self._members, options, secure=not self._plaintext)
 
     def _fill(self, name: str, cluster: ClusterOfProcesses, turn: int, rows: Sequence[Row]) -> Target:
         """Write the keys that the rows need."""
-        keys = self._keys if turn == 0 else max(1, self._keys // 10)
+        keys = self._keys if turn == 0 or rows[0].in_turn else max(1, self._keys // 10)
         target = Target(name, cluster.leader(), cluster.members, keys)
         _say(f"{name}, pass {turn + 1}: {keys} keys")
         with target.running():
@@ -189,14 +239,14 @@ class Bench:
                 self.rss_bytes.setdefault(name, target.server.rss_bytes())
             if rows[0].user:
                 target.token = asyncio.run(_enable_users(target.server))
-            if rows[0].api == "v2":
+            if rows[0].needs_v2:
                 target.keys = min(keys, V2_KEYS)
                 self._load(target, _ROW["v2-set"], 0)
         return target
 
     def _measure(self, row: Row, target: Target) -> None:
         with target.running():
-            result = self._load(target, row, self._seconds)
+            result = self._load(target, row.on(target.name), self._seconds)
         self.figures[target.name, row.name].add(result)
         rate = (result.events or len(result.latencies_us)) / result.seconds
         busy = result.client_cpu_s / result.seconds
@@ -219,6 +269,7 @@ class Bench:
             seconds=seconds,
             puts=row.puts,
             token=target.token if row.user == "token" else "",
+            in_turn=row.in_turn,
         )
         try:
             return run_in_process(job)
@@ -283,7 +334,7 @@ def main(arguments: list[str]) -> int:
     if chosen.chart and set(servers) != set(_SERVERS):
         parser.error("--chart needs both servers")
     rows = [row for row in ROWS if row.name in wanted]
-    _allow_open_files()
+    allow_open_files(_OPEN_FILES)
     members = chosen.members
     bench = Bench(rows, servers, chosen.seconds, chosen.passes, chosen.keys, chosen.plaintext, members)
     bench.run()
@@ -293,14 +344,6 @@ def main(arguments: list[str]) -> int:
     if chosen.chart:
         chosen.chart.write_text(chart(results))
     return 0
-
-
-def _allow_open_files() -> None:
-    """Raise the limit of open files for this process and its children, as far as permitted."""
-    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    if soft != resource.RLIM_INFINITY and soft < _OPEN_FILES:
-        most = _OPEN_FILES if hard == resource.RLIM_INFINITY else min(_OPEN_FILES, hard)
-        resource.setrlimit(resource.RLIMIT_NOFILE, (most, hard))
 
 
 def _say(text: str) -> None:

@@ -11,6 +11,7 @@ import base64
 import gc
 import itertools
 import json
+import resource
 import ssl
 import subprocess
 import sys
@@ -21,6 +22,7 @@ from random import Random
 
 from google.protobuf.message import Message
 
+from bench import rest
 from bench.connections import GrpcLoad, Http2Load, HttpLoad
 from bench.longpolls import PollLoad, SetLoad, get_request, set_request, text_of
 from bench.objects import ObjectLoad
@@ -51,9 +53,9 @@ class Job:
     port: int
     server_pids: list[int]  # of all members, whose CPU time is counted together
     tls: tuple[str, str, str] | None  # CA, client certificate, client key
-    api: str  # grpc | gateway | gateway-h2 | v2
+    api: str  # grpc | gateway | gateway-h2 | v2 | http
     # of grpc put | range | scan | txn | create | update | keepalive | fanout; of the gateway put | range; of v2
-    # set | get | fanout
+    # set | get | fanout; of http put | get | fanout
     method: str
     connections: int
     streams: int  # in flight on each connection, over HTTP/1.1 always 1; of fanout: watches on its one stream
@@ -62,6 +64,7 @@ class Job:
     seconds: float  # measured, after the warm-up; 0: put every key once and stop
     puts: int = 0  # of fanout: at most so many that are not yet with every watcher
     token: str = ""  # of a user; grpc only
+    in_turn: bool = False  # no key is asked for again before all others were; otherwise each is drawn at random
 
     @property
     def address(self) -> str:
@@ -89,7 +92,13 @@ def requests(job: Job, dice: Random) -> list[bytes]:
     """Serialised requests, in the order in which they are sent."""
     most = max(1, job.keys - SCANNED_KEYS) if job.method == "scan" else job.keys
     numbers = [dice.randrange(most) for _ in range(_DISTINCT)] if job.seconds else range(job.keys)
+    if job.in_turn:
+        numbers = dice.sample(range(most), most)
     match job.api:
+        case "http" if job.method == "put":
+            return [rest.put_request(job.address, key_of(each), dice.randbytes(job.value_bytes)) for each in numbers]
+        case "http":
+            return [rest.get_request(job.address, key_of(each)) for each in numbers]
         case "v2" if job.method == "set":
             return [set_request(job.address, key_of(each), text_of(dice, job.value_bytes)) for each in numbers]
         case "v2":
@@ -182,6 +191,14 @@ def run_in_process(job: Job) -> Result:
     return Result(**json.loads(done.stdout))
 
 
+def allow_open_files(count: int) -> None:
+    """Raise the limit of open files for this process and its children, as far as permitted."""
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    if soft != resource.RLIM_INFINITY and soft < count:
+        most = count if hard == resource.RLIM_INFINITY else min(count, hard)
+        resource.setrlimit(resource.RLIMIT_NOFILE, (most, hard))
+
+
 def _cpu_seconds(job: Job) -> float:
     return sum(map(cpu_seconds_of, job.server_pids))
 
@@ -203,6 +220,8 @@ def _add_requests(job: Job, loop: Loop, latencies: list[float]) -> None:
     # Every key that is asked for is there, so that an answer holds at least a value, over the gateway in base64.
     values = {"range": 1, "get": 1, "set": 1, "scan": min(SCANNED_KEYS, job.keys)}.get(job.method, 0)
     least_bytes = max(1, values * (job.value_bytes * 4 // 3 if job.api.startswith("gateway") else job.value_bytes))
+    if (job.api, job.method) == ("http", "put"):
+        least_bytes = 0  # its response has no body
     for _ in range(job.connections):
         if job.api == "grpc":
             loop.add(GrpcLoad(_PATHS[job.method], source, least_bytes, job.streams, latencies.append, job.token))
@@ -234,6 +253,11 @@ def _start_fan_out(job: Job, loop: Loop, done: Callable[[float], None]) -> FanOu
         fan_out = FanOut(loop, SetLoad(set_request(job.address, key, value)), job.puts, done)
         polls = [PollLoad(job.address, key, job.value_bytes, fan_out.got) for _ in range(job.connections)]
         fan_out.start(polls, job.connections)
+    elif job.api == "http":
+        value = text_of(Random(job.keys), job.value_bytes)
+        fan_out = FanOut(loop, SetLoad(rest.put_request(job.address, key, value)), job.puts, done)
+        readers = [rest.PollLoad(job.address, key, job.value_bytes, fan_out.got) for _ in range(job.connections)]
+        fan_out.start(readers, job.connections)
     else:
         fan_out = FanOut(loop, PutLoad(key, bytes(job.value_bytes)), job.puts, done)
         watches = [WatchLoad(key, job.streams, fan_out.got) for _ in range(job.connections)]

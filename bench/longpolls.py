@@ -83,7 +83,7 @@ class SetLoad:
     """Sets one key, when requested or as soon as the previous request is complete.
 
     Args:
-        request: see :func:`set_request`.
+        request: see :func:`set_request`; or a PUT of the HTTP API.
     """
 
     def __init__(self, request: bytes) -> None:

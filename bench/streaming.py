@@ -1,6 +1,6 @@
 """Loads on streams: leases that are kept alive, and one writer with many watchers.
 
-:class:`FanOut` is for the long polls of the v2 API as well (``longpolls.py``).
+:class:`FanOut` is for the long polls of the v2 API and the HTTP API as well (``longpolls.py``, ``rest.py``).
 """
 
 from __future__ import annotations
@@ -150,14 +150,14 @@ class PutLoad:
 
 
 class KeyWriter(ConnectionLoad, Protocol):
-    """Writes one key: :class:`PutLoad`, or a ``SetLoad`` of the v2 API."""
+    """Writes one key: :class:`PutLoad`, or a ``SetLoad``."""
 
     def put(self) -> bytes:
         """Return the bytes of another write."""
 
 
 class WatchSource(ConnectionLoad, Protocol):
-    """Watches one key over one connection: :class:`WatchLoad`, or a ``PollLoad`` of the v2 API."""
+    """Watches one key over one connection: :class:`WatchLoad`, or a ``PollLoad``."""
 
     @property
     def created(self) -> int:

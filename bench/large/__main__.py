@@ -22,6 +22,7 @@ from bench.databases import DATABASE_SERVERS
 from bench.large import report
 from bench.large.dataset import DataSet, Row
 from bench.large.deployment import SERVERS, Deployment, Environment, Figures
+from bench.large.directories import Flat, Folders, SmallFlat, SmallFolders
 from bench.large.history import History
 from bench.large.keys import Cluster, Keys
 from bench.large.objects import Objects, Values
@@ -33,6 +34,7 @@ from tests.support.servers.processes import TLSFiles
 
 _TABLES = (
     ("one member", (Keys, Objects, Values, History, Tree), report.ONE_MEMBER),
+    ("a directory of the HTTP API", (SmallFlat, Flat, SmallFolders, Folders), report.WITHOUT_ETCD),
     ("three members", (Cluster,), report.THREE_MEMBERS),
     ("start", (Million, TenMillion), report.STARTS),
 )

@@ -29,6 +29,7 @@ from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.server.persistence.writebehind import DELAY_S
 
 ETCD, SQLITE, POSTGRESQL, MYSQL = SERVERS = ("etcd", "sqlite", "postgresql", "mysql")
+OURS = (SQLITE, POSTGRESQL, MYSQL)
 _OPTIONS = ("--max-txn-ops=1000", f"--max-request-bytes={10 << 20}", f"--quota-backend-bytes={8 << 30}")
 _ETCD_DELAY_S = 0.1  # its --backend-batch-interval
 _WINDOW_S = 0.125  # longer than the pauses in the background work of both servers
@@ -130,11 +131,14 @@ class Deployment(ExitStack):
         values = [each.value for each in samples if labels.items() <= each.labels.items()]
         return sum(values) if values else None
 
+    def http_connection(self, member: ServerProcess) -> closing[http.client.HTTPSConnection]:
+        """A new connection for HTTP/1.1."""
+        context = self._environment.tls.client_context("http/1.1")
+        return closing(http.client.HTTPSConnection(member.host, member.http_port, timeout=TIMEOUT_S, context=context))
+
     def http(self, member: ServerProcess, verb: str, path: str, body: bytes | None = None) -> bytes:
         """Make an HTTP request, and return the body of a successful response."""
-        context = self._environment.tls.client_context("http/1.1")
-        connection = http.client.HTTPSConnection(member.host, member.http_port, timeout=TIMEOUT_S, context=context)
-        with closing(connection):
+        with self.http_connection(member) as connection:
             connection.request(verb, path, body)
             response = connection.getresponse()
             if response.status != http.HTTPStatus.OK:

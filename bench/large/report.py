@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from bench.large.dataset import Row
-from bench.large.deployment import ETCD, MYSQL, POSTGRESQL, SERVERS, SQLITE, Figures
+from bench.large.deployment import ETCD, MYSQL, OURS, POSTGRESQL, SERVERS, SQLITE, Figures
 from bench.report import markdown
 
 MAX_STALL_S = 0.05
@@ -18,11 +18,11 @@ MAX_START_RATIO = 2  # of the time on a database server to the time on SQLite, f
 _CPU_MARGIN_S = 0.01
 _MEMORY_MARGIN_BYTES = 8 << 20
 _NAMES = {ETCD: "etcd", SQLITE: "SQLite", POSTGRESQL: "PostgreSQL", MYSQL: "MySQL"}
-_OURS = (SQLITE, POSTGRESQL, MYSQL)
 
 LEGEND = f"""\
-Each cell has the figures of etcd / twistedkv on SQLite / on PostgreSQL / on MySQL. "Database" is the CPU time of \
-the database server. A **bold** figure is behind: more CPU time or memory than etcd, a stall of more than \
+Each cell has the figures of etcd / twistedkv on SQLite / on PostgreSQL / on MySQL; etcd has no directories. \
+"Database" is the CPU time of the database server. \
+A **bold** figure is behind: more CPU time or memory than etcd, a stall of more than \
 {MAX_STALL_S * 1000:.0f} ms, or above a limit. "Database" is bold if it puts the member behind. The CPU time of a \
 snapshot may be 3 times etcd's, and that of HashKV 15 times."""
 
@@ -62,9 +62,16 @@ _TURNS = Column(
     "slow turns",
     lambda each: "-" if each.slow_turns is None else str(each.slow_turns),
     lambda _, ours, __: ours.slow_turns,
-    _OURS,
+    OURS,
 )
 ONE_MEMBER = (_CPU, _DATABASE, _MEMORY, _STALL, _TURNS)
+WITHOUT_ETCD = (
+    _CPU._replace(servers=OURS),
+    _DATABASE,
+    _MEMORY._replace(servers=OURS),
+    _STALL._replace(servers=OURS),
+    _TURNS,
+)
 THREE_MEMBERS = (
     *ONE_MEMBER,
     Column("elections", lambda each: str(each.elections), lambda _, ours, __: ours.elections),

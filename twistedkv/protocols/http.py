@@ -173,6 +173,9 @@ class Route(NamedTuple):
     limit_bytes: int  # maximum size of the request body
     too_long: Callable[[int], Answer] | None  # the response to a longer body; None: ignore the body
     at_head: bool = False  # HTTP/1.1 calls the responder when the head has arrived, without the body
+    # The responder for a head that differs only in its target, which is given as it was sent and is not checked yet;
+    # None if that head needs a route of its own.
+    for_target: Callable[[bytes], Responder | None] | None = None
 
 
 def bodiless(responder: Responder, fields: Fields) -> Route:

@@ -1,8 +1,9 @@
 """The HTTP/1.1 server of the client port and of the peer port.
 
 A connection answers its requests in order and writes once per reactor turn. Clients that reuse a connection usually
-send identical request heads, so parsed heads are cached. An idle connection, or one that waits for an event, uses only
-memory: a single timer checks the timeouts of all connections.
+send identical request heads, so parsed heads are cached. Heads that differ only in their target share an entry if their
+route allows it. An idle connection, or one that waits for an event, uses only memory: a single timer checks the
+timeouts of all connections.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from twisted.internet.protocol import Protocol, connectionDone
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
-from twistedkv.protocols.http import STATUS_LINES, Answer, Fields, Fixed, Refusal, RequestHead, Route, Site
+from twistedkv.protocols.http import STATUS_LINES, Answer, Fields, Fixed, Refusal, RequestHead, Responder, Route, Site
 from twistedkv.protocols.http1.bodies import (
     LAST_CHUNK,
     Body,
@@ -83,7 +84,8 @@ class HTTP1Server:
         self.site = site
         self.write_batch = write_batch
         self.known: dict[bool, dict[bytes, Known]] = {False: {}, True: {}}  # parsed heads by TLS and bytes
-        self._known_bytes = 0  # memory that they take
+        self._alike: dict[tuple[bool, bytes, bytes], Known] = {}  # by TLS, and by the bytes before and after the target
+        self._known_bytes = 0  # memory that both take
         self._open: dict[HTTP1Connection, None] = {}  # connections whose timeouts are checked
         self._timeout_check: IDelayedCall | None = None
 
@@ -109,8 +111,10 @@ class HTTP1Server:
         now_s = self.clock.seconds()
         sweep(self._open, lambda connection: connection.check(now_s))
 
-    def find(self, block: bytes, secure: bool) -> Known:
-        """Parse a request head and find its route.
+    def find(self, block: bytes, secure: bool) -> tuple[RequestHead, Route, Responder]:
+        """Find the route and the responder of a head that is not in :attr:`known`.
+
+        The parsed head may be that of an earlier request with another target.
 
         Args:
             block: the complete head, without the empty line at its end.
@@ -119,13 +123,21 @@ class HTTP1Server:
         Raises:
             Refusal: the head is malformed.
         """
+        method, _, rest = block.partition(b" ")
+        target, _, rest = rest.partition(b" ")
+        alike = self._alike.get((secure, method, rest))
+        if alike is not None:
+            head, route = alike
+            responder = route.for_target and route.for_target(target)
+            if responder is not None:
+                return head, route, responder
         head = parse_head(block)
         route = self.site.find(head, secure)
         if head.expects and not route.at_head and (route.too_long is None or head.length > route.limit_bytes):
             # The body is not needed, so the client gets no "100 Continue". It may send the body anyway, so the
             # connection is closed after the response.
             if route.too_long is not None:
-                route = route._replace(responder=Fixed(route.too_long(head.length)))
+                route = route._replace(responder=Fixed(route.too_long(head.length)), for_target=None)
             head = head._replace(length=0, is_chunked=False, expects=False, close=True)
         if len(block) <= _MAX_CACHED_HEAD_BYTES:
             size = _HEAD_BYTES + len(block) + _FIELD_BYTES * len(head.fields)
@@ -133,9 +145,14 @@ class HTTP1Server:
             if self._known_bytes > MAX_CACHE_BYTES:
                 for known in self.known.values():
                     known.clear()
+                self._alike.clear()
                 self._known_bytes = size
-            self.known[secure][block] = (head, route)
-        return head, route
+            # A target in absolute form names the host, so its route must not be used for other targets.
+            if route.for_target is not None and route.for_target(target) is not None:
+                self._alike[secure, method, rest] = (head, route)
+            else:
+                self.known[secure][block] = (head, route)
+        return head, route, route.responder
 
 
 @implementer(IPushProducer)
@@ -418,15 +435,20 @@ class HTTP1Connection(Protocol):
             refuse_incomplete(data[position : position + MAX_HEAD_BYTES + 1])
             return 0
         block = data[position:head_end]
-        head, route = self._known.get(block) or self._server.find(block, self._peer.secure)
+        known = self._known.get(block)
+        if known is None:
+            head, route, responder = self._server.find(block, self._peer.secure)
+        else:
+            head, route = known
+            responder = route.responder
         begin = head_end + len(HEAD_END)
         end = begin + head.length
         if head.expects:
             self.send(_CONTINUE)
         if head.is_chunked or end > len(data) or head.length > route.limit_bytes or route.at_head:
-            self._begin_body(head, route)
+            self._begin_body(head, route._replace(responder=responder))
             return begin - position
-        self.answer(head, route, data[begin:end], head.length)
+        self.answer(head, route.fields, responder, data[begin:end], head.length)
         return end - position
 
     def _begin_body(self, head: RequestHead, route: Route) -> None:
@@ -438,7 +460,7 @@ class HTTP1Connection(Protocol):
             self._state = MOVES[self._state][RECEIVING]
             self._upload = _WholeBody(self, head, route)
         else:
-            self.answer(head, route, b"", 0, ANSWERING if body.done else UPLOADING)
+            self.answer(head, route.fields, route.responder, b"", 0, ANSWERING if body.done else UPLOADING)
 
     def _take_body(self, body: Body, data: bytes, position: int) -> int:
         """Read more of a request body. Returns the number of bytes that belong to it."""
@@ -459,11 +481,19 @@ class HTTP1Connection(Protocol):
                 upload.complete()
         return len(data) - position - len(body.rest)
 
-    def answer(self, head: RequestHead, route: Route, body: bytes, size: int, state: HTTP1State = ANSWERING) -> None:
-        """Let the route answer; ``size`` is that of the body as received, which may be too long to be kept."""
+    def answer(
+        self,
+        head: RequestHead,
+        fields: Fields,
+        responder: Responder,
+        body: bytes,
+        size: int,
+        state: HTTP1State = ANSWERING,
+    ) -> None:
+        """Let the responder answer; ``size`` is that of the body as received, which may be too long to be kept."""
         self._state = MOVES[self._state][state]
-        self._head, self._fields, self._body_bytes = head, route.fields, size
-        cancel = route.responder.serve(body, self._peer, self)
+        self._head, self._fields, self._body_bytes = head, fields, size
+        cancel = responder.serve(body, self._peer, self)
         if cancel is not None and self._state in _CANCELLABLE:
             self._cancel = cancel
 
@@ -529,4 +559,4 @@ class _WholeBody:
             head = head._replace(close=True)
             if route.too_long is not None:
                 route = route._replace(responder=Fixed(route.too_long(self._size)))
-        self._connection.answer(head, route, b"".join(self._parts), self._size)
+        self._connection.answer(head, route.fields, route.responder, b"".join(self._parts), self._size)

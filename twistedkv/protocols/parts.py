@@ -4,11 +4,15 @@ from __future__ import annotations
 
 from typing import Final, TypeAlias
 
+from twistedkv.pb.fields import field_at
+
 Part: TypeAlias = bytes | memoryview
 
 COPIED_BYTES: Final = 16 << 10  # a message up to this size is framed by copying it, which is faster than keeping parts
 # How much of its queued output a connection writes at a time. A full socket leaves at most this much in a buffer.
 PIECE_BYTES: Final = 128 << 10
+
+_FIELD_HEAD_BYTES: Final = 20  # at most, for the tag and the length of a protobuf field
 
 
 def take(parts: list[Part], size: int) -> list[Part]:
@@ -24,3 +28,13 @@ def take(parts: list[Part], size: int) -> list[Part]:
     taken = parts[:]
     parts.clear()
     return taken
+
+
+def take_fields(parts: list[Part], size: int) -> bytes:
+    """Remove those fields of a protobuf message that begin in its first ``size`` bytes. They are a message, too."""
+    start = b"".join(take(parts, size + _FIELD_HEAD_BYTES))
+    parts.insert(0, start)
+    end = 0
+    while end < min(size, len(start)):
+        _, _, end = field_at(start, end)
+    return b"".join(take(parts, end))

@@ -2,17 +2,23 @@
 
 from __future__ import annotations
 
+import json
 import subprocess
 import sys
+from base64 import b64decode
 from contextlib import closing
+from dataclasses import replace
 from pathlib import Path
+from random import Random
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from bench import polls
 from bench.large.deployment import SQLITE, Deployment, Environment, Figures
 from bench.large.keys import Cluster
 from bench.large.probe import Probe
 from bench.large.report import Results
+from bench.load import Job, key_of, requests
 from tests import ROOT
 from tests.support.servers.cluster import until
 from tests.support.servers.processes import TLSFiles
@@ -30,6 +36,32 @@ class BenchTests(SynchronousTestCase):
         for method in ("put", "range"):
             self.assertRegex(done.stdout, rf"(?im)^\|[^|]*\b{method}\b[^|]*(\| *[1-9][\d,]* *){{2}}\|")
 
+    def test_rows_of_the_http_api(self) -> None:
+        """etcd answers the same load through the APIs that it has."""
+        options = ("--rows=http-fanout,http-put,http-get", "--seconds=1", "--passes=1", "--keys=100")
+        done = subprocess.run(
+            [sys.executable, "-m", "bench", *options], cwd=ROOT, capture_output=True, text=True, check=False
+        )
+        self.assertEqual(done.returncode, 0, done.stderr)
+        for title in ("HTTP wait", "HTTP PUT", "HTTP GET"):
+            self.assertRegex(done.stdout, rf"(?m)^\| {title}[^|]*(\| *[1-9][\d,]* *){{2}}\|")
+
+    def test_keys_in_turn(self) -> None:
+        """The HTTP API and the gateway get each key once and in the same order, so no request head is repeated."""
+        job = Job("h", 1, [], None, "http", "get", 1, 1, keys=500, value_bytes=8, seconds=1, in_turn=True)
+        ours = [each.split()[1].removeprefix(b"/kv/") for each in requests(job, Random(0))]
+        bodies = requests(replace(job, api="gateway-h2", method="range"), Random(0))
+        self.assertEqual([b64decode(json.loads(each)["key"]) for each in bodies], ours)
+        self.assertEqual(sorted(ours), [key_of(each) for each in range(500)])
+
+
+class PollsTests(SynchronousTestCase):
+    def test_polls_wait_and_get_their_change(self) -> None:
+        """The polls of both APIs take memory and get the final change, also those that have been sent again."""
+        for row in polls.ROWS:
+            cost = polls.measure(replace(row, wait_s=1), 200, is_secure=True, idle_s=0.5)
+            self.assertGreater(cost.poll_bytes, 1000, row.name)
+
 
 class LargeTests(SynchronousTestCase):
     def test_a_small_run(self) -> None:
@@ -39,6 +71,14 @@ class LargeTests(SynchronousTestCase):
         done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
         self.assertEqual(done.returncode, 0, done.stderr)
         self.assertEqual(len([line for line in done.stdout.splitlines() if line.startswith("| ")]), 2 + 4)
+
+    def test_directories(self) -> None:
+        """All rows about directories of the HTTP API get the expected answers."""
+        options = ("--rows=flat,folders", "--servers=sqlite", "--size=0.002")
+        command = [sys.executable, "-m", "bench.large", *options, f"--results={Path(self.mktemp()).absolute()}"]
+        done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+        self.assertEqual(done.returncode, 0, done.stderr)
+        self.assertEqual(len([line for line in done.stdout.splitlines() if line.startswith("| ")]), 2 + 10)
 
     def test_election_and_lost_leases(self) -> None:
         """A new leader and the end of the probe's leases are counted, and fail the run."""

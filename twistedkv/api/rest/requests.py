@@ -31,6 +31,7 @@ _BAD_ESCAPE: Final = re.compile(r"%(?![0-9A-Fa-f]{2})")
 _NUMBER: Final = re.compile(r"[0-9]{1,19}")
 _STREAM_TYPE: Final = re.compile(r"(?:^|,)\s*text/event-stream\s*(?:;(?!\s*q=0(?:\.0*)?\s*(?:,|$))|,|$)", re.IGNORECASE)
 _PLAIN_DIRECTORY: Final = re.compile(rb"(?:(?!\.\.?/)[^/\\\x00]+/)*")  # no client or proxy changes its path
+_PLAIN_KEY: Final = re.compile(rb"/kv/([^\x00-\x20\x7f%?]+)(?<!/)")  # a valid target with nothing to decode
 _SWITCHES: Final = {"": True, "true": True, "1": True, "false": False, "0": False}
 
 
@@ -123,6 +124,12 @@ def parse_request(path: str, query: str, allowed: Collection[str], conditions: C
         start=parameters.get("start", b""),
         limit=_number(parameters, "limit", MAX_LIMIT) or DEFAULT_LIMIT,
     )
+
+
+def plain_key(target: bytes) -> bytes | None:
+    """The key that a target names without escapes and parameters; None for any other target."""
+    match = _PLAIN_KEY.fullmatch(target)
+    return None if match is None else match[1]
 
 
 def parse_parameters(query: str, allowed: Collection[str]) -> dict[str, bytes]:

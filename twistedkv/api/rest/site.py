@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import cache, partial
 from importlib.resources import files
-from typing import Final, NamedTuple, Protocol
+from typing import Final, Protocol, TypeAlias
 
 import orjson
 
@@ -16,18 +16,39 @@ from twistedkv.api.rest.exchange import Exchange, Services, Work
 from twistedkv.api.rest.keys import Keys
 from twistedkv.api.rest.origins import PREFLIGHT, PROTECTION, Origins
 from twistedkv.api.rest.problems import Kind, Problem, invalid, problem_of, quoted
-from twistedkv.api.rest.requests import KEYS_PATH, Headers, Request, parse_headers, parse_parameters, parse_request
+from twistedkv.api.rest.requests import (
+    KEYS_PATH,
+    Headers,
+    Request,
+    parse_headers,
+    parse_parameters,
+    parse_request,
+    plain_key,
+)
 from twistedkv.api.rest.transactions import Transactions
 from twistedkv.api.rest.watching.polls import Polls, Resource
 from twistedkv.api.rest.watching.streams import Streams, refusal
 from twistedkv.errors import KVError, RequestTooLargeError
-from twistedkv.protocols.http import JSON, Answer, Fields, Fixed, Outlet, RequestHead, Route, bodiless
+from twistedkv.protocols.http import (
+    JSON,
+    MAX_DISCARDED_BYTES,
+    Answer,
+    Fields,
+    Fixed,
+    Outlet,
+    RequestHead,
+    Route,
+    bodiless,
+)
 from twistedkv.protocols.rpc import Peer
 
 TXN_PATH: Final = "/txn"
 OPENAPI_PATH: Final = "/openapi.json"
 
+_Work: TypeAlias = Callable[[Exchange, Request, bytes], Work]  # the bytes are the body
+
 _READS: Final = ("GET", "HEAD")
+_ALL_KEYS: Final = Request(b"", is_directory=True)  # what a transaction may be about
 _JSON_PER_BYTE: Final = 2  # Base64 and escapes make JSON longer than the request that it stands for
 _TOO_LARGE: Final = problem_of(RequestTooLargeError(), is_change=True).answer()
 
@@ -118,7 +139,7 @@ class Resources:
             _check_body(headers)
             if headers.conditions.match is not None or headers.conditions.none_match is not None:
                 raise invalid('A transaction takes no If-Match or If-None-Match. Put its conditions into "if".')
-            responder = _Responder(self.services, headers, self.transactions.answer, is_change=True)
+            responder = _Responder(self.services, headers, self._txn, _ALL_KEYS, is_change=True)
             return Route(responder, fields, _JSON_PER_BYTE * self.max_request_bytes, _too_large)
         is_directory = path.endswith("/")
         is_stream = headers.wants_stream and method in _READS
@@ -126,46 +147,58 @@ class Resources:
         if is_stream:
             allowed = _STREAM_OF_DIRECTORY if is_directory else _STREAM_OF_KEY
         request = parse_request(path, query, allowed, headers.conditions)
-        if method == "PUT":
-            _check_body(headers)
-            work = partial(self._put, request)
-            return Route(_Responder(self.services, headers, work, True), fields, self.max_request_bytes, _too_large)
+        work: _Work = self._get
         if is_stream:
-            work = partial(self._stream, request, method == "HEAD")
+            work = partial(self._stream, method == "HEAD")
+        elif method == "PUT":
+            _check_body(headers)
+            work = self.keys.put
         elif method == "DELETE":
-            work = partial(self._delete, request)
-        else:
-            work = partial(self._get, request)
-        return bodiless(_Responder(self.services, headers, work, is_change=method == "DELETE"), fields)
+            work = self._delete
+        responder = _Responder(self.services, headers, work, request, is_change=method not in _READS)
+        for_target = None if query or is_directory else responder.for_target
+        if method == "PUT":
+            return Route(responder, fields, self.max_request_bytes, _too_large, for_target=for_target)
+        return Route(responder, fields, MAX_DISCARDED_BYTES, None, for_target=for_target)
 
-    async def _get(self, request: Request, exchange: Exchange, body: bytes) -> Answer | None:
+    async def _get(self, exchange: Exchange, request: Request, body: bytes) -> Answer | None:
         resource: Resource = self.directories if request.is_directory else self.keys
         if request.wait_s and not request.is_past:
             return await self.polls.answer(exchange, resource, request)
         return (await resource.read(exchange, request)).answer
 
-    def _stream(self, request: Request, only_head: bool, exchange: Exchange, body: bytes) -> Work:
+    def _stream(self, only_head: bool, exchange: Exchange, request: Request, body: bytes) -> Work:
         return self.streams.open(exchange, request, only_head=only_head)
 
-    def _put(self, request: Request, exchange: Exchange, body: bytes) -> Work:
-        return self.keys.put(exchange, request, body)
+    def _txn(self, exchange: Exchange, request: Request, body: bytes) -> Work:
+        return self.transactions.answer(exchange, body)
 
-    def _delete(self, request: Request, exchange: Exchange, body: bytes) -> Work:
+    def _delete(self, exchange: Exchange, request: Request, body: bytes) -> Work:
         return (self.directories if request.is_directory else self.keys).delete(exchange, request)
 
 
-class _Responder(NamedTuple):
+@dataclass(eq=False, slots=True)
+class _Responder:
     """Answers the requests that have the same head."""
 
     services: Services
     headers: Headers
-    work: Callable[[Exchange, bytes], Work]  # gets the body
+    work: _Work
+    request: Request
     is_change: bool
+
+    def for_target(self, target: bytes) -> _Responder | None:
+        """The same for another key. Parsing and caching a head for each key would cost more than the read itself."""
+        key = plain_key(target)
+        if key is None:
+            return None
+        request = Request(key, False, self.request.conditions)
+        return _Responder(self.services, self.headers, self.work, request, self.is_change)
 
     def serve(self, body: bytes, peer: Peer, outlet: Outlet) -> Callable[[], None] | None:
         """See :class:`~twistedkv.protocols.http.Responder`."""
         exchange = Exchange(self.services, self.headers, peer, outlet, self.is_change)
-        exchange.run(self.work(exchange, body))
+        exchange.run(self.work(exchange, self.request, body))
         return None if exchange.is_over else exchange.cancel
 
 

@@ -4,24 +4,24 @@ from __future__ import annotations
 
 import binascii
 import json
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
 import orjson
 
+from twistedkv.api.http.jsonslices import slice_bytes
 from twistedkv.api.rest.documents import Document, entry_of
 from twistedkv.api.rest.exchange import Exchange
 from twistedkv.api.rest.problems import Kind, Problem, invalid, quoted
 from twistedkv.api.rest.requests import MAX_REVISION
 from twistedkv.errors import TooManyOpsError
 from twistedkv.pb import rpc_pb2 as pb
-from twistedkv.pb.fields import field_at
 from twistedkv.pb.keys import prefix_range
 from twistedkv.pb.methods import TXN
 from twistedkv.pb.rpc_pb2 import Compare
 from twistedkv.protocols.http import JSON, Answer, Fields
-from twistedkv.protocols.parts import Part, take
+from twistedkv.protocols.parts import Part, take_fields
 from twistedkv.slices import Steps
 from twistedkv.turns import Slicer
 
@@ -31,7 +31,6 @@ _OPERATORS: Final = {"=": Compare.EQUAL, "!=": Compare.NOT_EQUAL, "<": Compare.L
 _NUMBERS: Final = {"mod_revision": Compare.MOD, "create_revision": Compare.CREATE, "version": Compare.VERSION}
 _TARGETS: Final = ("value", "value_base64", *_NUMBERS, "exists")
 _MARKS_PER_ITEM: Final = 16  # quotes, or commas and brackets outside strings; a condition or an operation has fewer
-_FIELD_HEAD_BYTES: Final = 20  # at most, for the tag and the length of a protobuf field
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -51,15 +50,12 @@ class Transactions:
         """Encode a ``TxnResponse``, which may have a large value for each operation."""
         whole = pb.TxnResponse()  # without the results
         results: list[bytes] = []
-        size_bytes = 0
-        for data in _fields_of(message):
+        while data := take_fields(message, slice_bytes(self.slicer.size)):
             whole.MergeFromString(data)
             for result in whole.responses:
                 results += (b",", orjson.dumps(_result_of(result)))
             whole.ClearField("responses")
-            size_bytes += len(data)
-            if size_bytes >= self.slicer.size.bytes:
-                size_bytes = 0
+            if message:
                 yield
         revision = whole.header.revision
         opening = b'{"succeeded":%b,"revision":%d,"results":[' % (orjson.dumps(whole.succeeded), revision)
@@ -210,14 +206,6 @@ def _without_repeats(members: list[tuple[str, Any]]) -> Mapping[str, Any]:
             raise Problem(Kind.INVALID_REQUEST, f"An object in the body has {quoted(name)} twice. Give it once.")
         found[name] = value
     return found
-
-
-def _fields_of(message: list[Part]) -> Iterator[bytes]:
-    """Remove the fields of an encoded message one by one, without joining the whole."""
-    while head := b"".join(take(message, _FIELD_HEAD_BYTES)):
-        message.insert(0, head)
-        _, _, end = field_at(head, 0)
-        yield b"".join(take(message, end))
 
 
 def _result_of(result: pb.ResponseOp) -> Document:

@@ -21,7 +21,8 @@ def encode_response(answer: Answer, head: RequestHead, fields: Fields, date: byt
     """
     status, own, body, measured, parts = answer
     block = fields.block + own.block
-    if measured and 0 < len(body) <= COPIED_BYTES and not head.close and head.method != "HEAD":  # the usual case
+    is_small = len(body) <= COPIED_BYTES and not parts and status not in BODILESS
+    if measured and is_small and not head.close and head.method != "HEAD":  # the usual case
         values = (STATUS_LINES[status], block, date, len(body), body)
         return [b"%b%bDate: %b\r\nContent-Length: %d\r\n\r\n%b" % values]
     parts = parts or (body,)

@@ -151,12 +151,39 @@ def keys_at(
         key = page[-1].keys[-1] + b"\0"
 
 
+def finder_at(backend: Backend, revision: int, size: SliceSize) -> Callable[[bytes, bytes, int], list[Chunk]]:
+    """Like ``KeyIndex.span`` at an old revision, for use within one query. Without pages, a backend returns all keys.
+
+    Raises:
+        RevisionGoneError: the revision has been compacted.
+    """
+    _check_kept(backend, revision)
+
+    def find(key: bytes, range_end: bytes, limit: int) -> list[Chunk]:
+        if range_end != FROM_KEY and range_end <= key:
+            return []
+        chunks, _, _ = _kept_page(key, range_end, revision, limit, False, size.items, backend)
+        return chunks
+
+    return find
+
+
+def _check_kept(backend: Backend, revision: int) -> None:
+    if revision < compacted_in(backend):
+        raise RevisionGoneError
+
+
 def _page(
     key: bytes, range_end: bytes, revision: int, limit: int, counts: bool, chunk_keys: int, backend: Backend
 ) -> tuple[list[Chunk], int, int | None]:
     """Read up to ``limit`` keys. Returns them, their number, and how many follow if that is known or ``counts``."""
-    if revision < compacted_in(backend):
-        raise RevisionGoneError
+    _check_kept(backend, revision)
+    return _kept_page(key, range_end, revision, limit, counts, chunk_keys, backend)
+
+
+def _kept_page(
+    key: bytes, range_end: bytes, revision: int, limit: int, counts: bool, chunk_keys: int, backend: Backend
+) -> tuple[list[Chunk], int, int | None]:
     end, last = range_end or None, last_of(revision)
     rest: int | None = 0
     if not isinstance(backend, PagedBackend):  # each page would cost as much as the whole range

@@ -5,20 +5,22 @@ The keys inside a folder are skipped without being read or counted, so a page co
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Final
+from functools import partial
+from typing import Final, NamedTuple
 
 from twistedkv.pb.keys import prefix_end, prefix_range
-from twistedkv.slices import Steps
+from twistedkv.slices import SliceSize, Steps
+from twistedkv.storage.backend import Backend
 from twistedkv.storage.mvcc.chunks import VALUE_BYTES, WIDTH, Chunk
-from twistedkv.storage.mvcc.fetching import keys_at
+from twistedkv.storage.mvcc.fetching import Query, finder_at
 from twistedkv.storage.mvcc.store import Store
 
 SEPARATOR: Final = b"/"
 
 _FEWEST_KEYS: Final = 2  # of one lookup
-_NOT_COUNTED: Final = 0  # as the total of a range, this keeps the database from counting it
+_MOST_LOOKUPS: Final = 32  # in one query, for which writes and other reads wait; each folder may need one
 
 
 @dataclass(eq=False)
@@ -46,7 +48,6 @@ class Page:
         self._places: list[tuple[Chunk, int]] = []
         self._size_bytes = 0
         self._last = b""  # the name of the last entry
-        self._folder = b""  # the same if that is a folder
 
     @property
     def keys(self) -> Chunk:
@@ -60,49 +61,84 @@ class Page:
         """
         is_current = revision == store.revision
         first, end = prefix_range(self.prefix)
-        start = max(first, start)
-        count = _FEWEST_KEYS
-        while True:
+        next_start: bytes | None = max(first, start)
+        while next_start is not None and self.next_start is None:
+            level = _Level(self.prefix, self.is_recursive, next_start, end, self.limit + 1 - self._entries)
             if is_current:
-                chunks = store.index.span(start, end, count)
+                found = level.read(store.index.span)
             else:
-                chunks, _ = yield from keys_at(start, end, revision, count, _NOT_COUNTED, store.slice)
-            before = self._entries
-            for chunk, at in _places_in(chunks):
-                self._add(chunk, at, max_folders=store.slice.items)
+                found = yield Query(partial(level.read_at, revision, store.slice), revision)
+            next_start = found.next_start
+            for entry in found.entries:
+                self._add(entry, max_folders=store.slice.items)
                 if self.next_start is not None:
-                    return
-            if sum(map(len, chunks)) < count:
-                return
-            start = prefix_end(self._folder) if self._folder else self._last + b"\0"
-            # Ask for more at a time as long as most keys are entries, and for fewer if they are inside folders.
-            count = max(min(2 * (self._entries - before), self.limit + 1 - self._entries), _FEWEST_KEYS)
+                    break
 
     @property
     def _entries(self) -> int:
         return len(self._places) + len(self.folders)
 
-    def _add(self, chunk: Chunk, at: int, max_folders: int) -> None:
-        """Add the entry that a key belongs to, or end the page before it. Each folder may need a lookup of its own."""
-        key = chunk.keys[at]
-        if self._folder and key.startswith(self._folder):
-            return
+    def _add(self, entry: _Entry, max_folders: int) -> None:
+        """Add an entry, or end the page before it."""
+        key = entry.chunk.keys[entry.at]
         if self._entries >= self.limit or self._size_bytes > self.limit_bytes or len(self.folders) >= max_folders:
             self.next_start = _shortest_between(self._last, key)
             return
-        separator = -1 if self.is_recursive else key.find(SEPARATOR, len(self.prefix))
-        if separator < 0:
-            self._last, self._folder = key, b""
-            self._places.append((chunk, at))
-            self._size_bytes += len(key) + chunk.numbers[at * WIDTH + VALUE_BYTES]
+        self._last = entry.folder or key
+        self._size_bytes += len(self._last)
+        if entry.folder:
+            self.folders.append(entry.folder)
         else:
-            self._last = self._folder = key[: separator + 1]
-            self.folders.append(self._folder)
-            self._size_bytes += len(self._folder)
+            self._places.append((entry.chunk, entry.at))
+            self._size_bytes += entry.chunk.numbers[entry.at * WIDTH + VALUE_BYTES]
 
 
-def _places_in(chunks: list[Chunk]) -> Iterator[tuple[Chunk, int]]:
-    return ((chunk, at) for chunk in chunks for at in range(len(chunk)))
+class _Entry(NamedTuple):
+    """A key of the directory, or the first key of one of its folders."""
+
+    chunk: Chunk
+    at: int
+    folder: bytes  # empty for a key of the directory
+
+
+class _Found(NamedTuple):
+    entries: list[_Entry]
+    next_start: bytes | None  # None if the directory has no more keys
+
+
+class _Level(NamedTuple):
+    """The first ``wanted`` entries from ``start`` on."""
+
+    prefix: bytes
+    is_recursive: bool
+    start: bytes
+    end: bytes
+    wanted: int
+
+    def read_at(self, revision: int, size: SliceSize, backend: Backend) -> _Found:
+        """Read some of the entries from the database. Blocks. A query for each folder would mostly change threads."""
+        return self.read(finder_at(backend, revision, size))
+
+    def read(self, look_up: Callable[[bytes, bytes, int], list[Chunk]]) -> _Found:
+        """Read some of the entries with a function that returns the first keys of a range."""
+        entries: list[_Entry] = []
+        start, folder = self.start, b""
+        count = self.wanted if self.is_recursive else _FEWEST_KEYS
+        for _ in range(_MOST_LOOKUPS):
+            chunks, before = look_up(start, self.end, count), len(entries)
+            for chunk in chunks:
+                for at, key in enumerate(chunk.keys):
+                    if not (folder and key.startswith(folder)):
+                        folder = b"" if self.is_recursive else key[: key.find(SEPARATOR, len(self.prefix)) + 1]
+                        entries.append(_Entry(chunk, at, folder))
+            if sum(map(len, chunks)) < count:
+                return _Found(entries, None)
+            start = prefix_end(folder) if folder else chunks[-1].keys[-1] + b"\0"
+            if len(entries) >= self.wanted:
+                break
+            # Ask for more at a time as long as most keys are entries, and for fewer if they are inside folders.
+            count = max(min(2 * (len(entries) - before), self.wanted - len(entries)), _FEWEST_KEYS)
+        return _Found(entries, start)
 
 
 def _shortest_between(last: bytes, following: bytes) -> bytes:

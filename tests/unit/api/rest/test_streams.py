@@ -7,7 +7,9 @@ from tests.support.rest import STREAM, Connection, Event, RestCase, parse_events
 from tests.support.services import ME
 from twistedkv.api.rest.watching import events
 from twistedkv.api.rest.watching.streams import HEARTBEAT_S
+from twistedkv.pb import kv_pb2 as kv
 from twistedkv.pb import rpc_pb2 as pb
+from twistedkv.slices import SliceSize, at_once
 
 
 def summary(found: list[Event]) -> list[tuple[str, str, str | None]]:
@@ -94,6 +96,17 @@ class StreamTests(RestCase):
         self.put("/kv/a", b"x" * 1_200_000)
         self.assertEqual([len(each.events()[-1].data["value"]) for each in streams], [1_200_000] * 5)
         self.assertEqual(encoded, [1])
+
+    def test_large_revision_in_slices(self) -> None:
+        """No step parses more than a slice of a response."""
+        deletions = [kv.Event(type=kv.Event.DELETE, kv=kv.KeyValue(key=b"%d" % n, mod_revision=5)) for n in range(999)]
+        message = pb.WatchResponse(events=deletions).SerializeToString()
+        steps = events.encode([message[:7], message[7:]], events.Cursor(), SliceSize(items=10, bytes=1000))
+        self.assertGreater(sum(1 for _ in steps), 30)
+        encoded = at_once(events.encode([message[:7], message[7:]], events.Cursor(), SliceSize(items=10, bytes=1000)))
+        self.assertEqual(
+            [each.id for each in parse_events(b"".join(encoded.parts))], [*(f"5.{n}" for n in range(1, 999)), "5"]
+        )
 
     def test_no_leader(self) -> None:
         """The stream ends. A browser that resumes gets no status at which it would give up."""

@@ -8,15 +8,18 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from dataclasses import dataclass
 from functools import lru_cache
 from typing import Final, NamedTuple
 
 import orjson
 
+from twistedkv.api.http.jsonslices import slice_bytes
 from twistedkv.api.rest.documents import entry_of, text_member
 from twistedkv.api.rest.problems import Problem, invalid, quoted
 from twistedkv.pb.kv_pb2 import Event
 from twistedkv.pb.rpc_pb2 import WatchResponse
+from twistedkv.protocols.parts import Part, take_fields
 from twistedkv.slices import SLICE, SliceSize, Steps, at_once
 
 RETRY_MS: Final = 1000  # after which a client connects again
@@ -87,32 +90,54 @@ def encode_small(message: bytes, cursor: Cursor) -> Encoded:
 
 
 def encode(message: Sequence[bytes], cursor: Cursor, size: SliceSize) -> Steps[Encoded]:
-    """Encode the ``WatchResponse`` that is the concatenation of ``message``."""
-    response = WatchResponse.FromString(b"".join(message))
-    events = response.events
+    """Encode the ``WatchResponse`` that is the concatenation of ``message``. It is never parsed as a whole."""
+    unparsed = list[Part](message)
+    response = WatchResponse()  # without the events
+    writer = _Writer(cursor.fragment_end or Position(0), cursor.resumed_at or Position(0))
+    parts: list[bytes] = []
+    while data := take_fields(unparsed, slice_bytes(size)):
+        some = WatchResponse.FromString(data)
+        parts.append(b"".join(map(writer.add, some.events)))
+        response.MergeFrom(_without_events(some))
+        if unparsed:
+            yield
     if response.canceled:
         return Encoded([], cursor, response)
     if response.created:
         return Encoded([], cursor)
-    if not events:  # a progress notice; without data it is no event, but clients keep its ID
+    if writer.last is None:  # a progress notice; without data it is no event, but clients keep its ID
         return Encoded([Position(response.header.revision).line + b"\n"], Cursor())
-    position, resumed_at = cursor.fragment_end or Position(0), cursor.resumed_at or Position(0)
-    parts: list[bytes] = []
-    texts: list[bytes] = []
-    size_bytes = 0
-    for number, event in enumerate(events, 1):
+    parts.append(writer.text_of_last(goes_on=response.fragment))
+    following = Cursor(writer.position, cursor.resumed_at) if response.fragment else Cursor()
+    return Encoded([part for part in parts if part], following)
+
+
+@dataclass(slots=True)
+class _Writer:
+    """Writes each event when the next one is known, because its ID says whether its revision goes on."""
+
+    position: Position  # of the last event
+    resumed_at: Position  # the client has the events up to this one
+    last: Event | None = None
+
+    def add(self, event: Event) -> bytes:
+        """Take an event, and return the text of the one before it."""
         revision = event.kv.mod_revision
-        position = Position(revision, position.sent + 1 if position.revision == revision else 1)
-        if position > resumed_at:
-            goes_on = response.fragment if number == len(events) else events[number].kv.mod_revision == revision
-            texts.append(_text_of(event, position if goes_on else Position(revision)))
-            size_bytes += len(texts[-1])
-        if number % size.items == 0 or size_bytes >= size.bytes or number == len(events):
-            if texts:
-                parts.append(b"".join(texts))
-            texts, size_bytes = [], 0
-            yield
-    return Encoded(parts, Cursor(position, cursor.resumed_at) if response.fragment else Cursor())
+        goes_on = revision == self.position.revision
+        text = self.text_of_last(goes_on=goes_on)
+        self.position = Position(revision, self.position.sent + 1 if goes_on else 1)
+        self.last = event
+        return text
+
+    def text_of_last(self, *, goes_on: bool) -> bytes:
+        """The text of the last event; empty if there is none, or if the client has it."""
+        if self.last is None or self.position <= self.resumed_at:
+            return b""
+        return _text_of(self.last, self.position if goes_on else Position(self.position.revision))
+
+
+def _without_events(response: WatchResponse) -> WatchResponse:
+    return WatchResponse(**{field.name: value for field, value in response.ListFields() if field.name != "events"})
 
 
 def _text_of(event: Event, position: Position) -> bytes:

@@ -26,9 +26,9 @@ from twistedkv.server.watch.hub import Observation, WatchHub
 from twistedkv.slices import Steps, in_slices
 from twistedkv.turns import Slicer
 
-MAX_POLL_BYTES: Final = 256 << 20  # of all waiting polls of a member; enough for about 200,000
+MAX_POLL_BYTES: Final = 256 << 20  # of all waiting polls of a member; enough for about 85,000
 
-_POLL_BYTES: Final = 1200  # approximate memory of a poll with a watch of its own, without its key
+_POLL_BYTES: Final = 3000  # approximate memory of a poll with a watch and a request head of its own, without its key
 _KEY_COPIES: Final = 3
 _TICKS_PER_S: Final = 20  # polls that end in the same tick share a timer
 _ITEMS_PER_POLL: Final = 10  # of a slice, to answer it

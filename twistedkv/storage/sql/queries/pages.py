@@ -103,7 +103,7 @@ class _Walk:
 
     def parts(self) -> Iterator[KeyColumns]:
         """The live keys, in order."""
-        size = SAMPLE_ENTRIES
+        size = min(SAMPLE_ENTRIES, max(SEEK_FROM, 4 * self.wanted))  # a directory asks for two keys of each folder
         while self.wanted:
             part, keys = self._read_entries(size)
             yield part
