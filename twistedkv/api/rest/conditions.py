@@ -28,7 +28,7 @@ class Conditions(NamedTuple):
         if tag == ABSENT:
             raise precondition_failed(tag)
         if not self.match:
-            detail = "If-Match has no strong ETag. If a proxy has made it weak (W/), send KV-Mod-Revision instead."
+            detail = "The ETag in If-Match is empty or weak. If a proxy has made it weak (W/), send KV-Mod-Revision."
             raise Problem(Kind.PRECONDITION_FAILED, detail, [etag(tag)])
         if tag not in self.match and ANY not in self.match:
             raise precondition_failed(tag)
@@ -87,7 +87,8 @@ def _tags(name: str, value: str, *, counts_weak: bool) -> tuple[str, ...]:
             raise invalid(f'{name} must be * or up to {MAX_TAGS} ETags such as "7", not {quoted(value)}.')
         position = element.end()
         tag = element["tag"] or element["bare"]
-        is_literal_star = element["tag"] == ANY  # a tag like any other, which no state has
-        if tag and not is_literal_star and (counts_weak or not element["weak"]):
+        if tag.strip("'") == ANY:  # quoted by mistake; as a tag that nothing has, it would let a lock be overwritten
+            tag = ANY
+        if tag and (counts_weak or not element["weak"]):
             tags.append(tag)
     return tuple(tags)

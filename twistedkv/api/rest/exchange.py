@@ -14,7 +14,7 @@ from typing import Any, Final, TypeAlias, TypeVar
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.python.failure import Failure
 
-from twistedkv.api.rest.problems import Problem, problem_of
+from twistedkv.api.rest.problems import Kind, Problem, problem_of, quoted
 from twistedkv.api.rest.requests import Headers, Request
 from twistedkv.api.v2.access import Credentials
 from twistedkv.errors import AuthFailedError, Code, KVError, OldAuthRevisionError, RPCError, UserEmptyError
@@ -49,6 +49,7 @@ class Exchange:
     """One request, from its arrival until its response.
 
     Args:
+        name: the key or the prefix that the request is about, for messages; empty if there is none.
         is_change: whether the request changes keys. It is then carried out even if the client disconnects.
 
     Attributes:
@@ -57,9 +58,23 @@ class Exchange:
         is_over: the response was sent, or the client has disconnected.
     """
 
-    __slots__ = ("_is_change", "_work", "headers", "held_bytes", "is_over", "on_cancel", "outlet", "peer", "services")
+    __slots__ = (
+        "_is_change",
+        "_name",
+        "_work",
+        "headers",
+        "held_bytes",
+        "is_over",
+        "on_cancel",
+        "outlet",
+        "peer",
+        "services",
+    )
 
-    def __init__(self, services: Services, headers: Headers, peer: Peer, outlet: Outlet, is_change: bool) -> None:
+    def __init__(
+        self, services: Services, headers: Headers, name: bytes, peer: Peer, outlet: Outlet, is_change: bool
+    ) -> None:
+        self._name = name
         self.services = services
         self.headers = headers
         self.peer = peer
@@ -111,7 +126,10 @@ class Exchange:
             return error
         if not isinstance(error, KVError | CancelledError):
             self.services.log_failure(error, "a request to the HTTP API")
-        return problem_of(for_client(error), is_change=self._is_change)
+        problem = problem_of(for_client(error), is_change=self._is_change)
+        if problem.kind is Kind.PERMISSION_DENIED and self._name:
+            return Problem(problem.kind, f"The request is for {quoted(self._name)}. {problem.detail}")
+        return problem
 
     # --- what the work may await -------------------------------------------------------------------
 

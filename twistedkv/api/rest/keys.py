@@ -69,6 +69,9 @@ class Keys:
             fields = [etag(ABSENT), (b"KV-Revision", b"%d" % revision)]
             if request.wait_s and conditions.is_unchanged(ABSENT):
                 return Reading(ABSENT, Answer(304, Fields(fields), b""))
+            if request.is_past:
+                detail = f"The key {quoted(key)} did not exist at revision {revision}."
+                return Reading(ABSENT, Problem(Kind.NOT_FOUND, detail, fields).answer())
             return Reading(ABSENT, _not_found(key, fields).answer())
         pair = pairs[0]
         modified = pair.mod_revision

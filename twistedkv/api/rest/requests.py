@@ -32,6 +32,8 @@ _NUMBER: Final = re.compile(r"[0-9]{1,19}")
 _STREAM_TYPE: Final = re.compile(r"(?:^|,)\s*text/event-stream\s*(?:;(?!\s*q=0(?:\.0*)?\s*(?:,|$))|,|$)", re.IGNORECASE)
 _PLAIN_DIRECTORY: Final = re.compile(rb"(?:(?!\.\.?/)[^/\\\x00]+/)*")  # no client or proxy changes its path
 _PLAIN_KEY: Final = re.compile(rb"/kv/([^\x00-\x20\x7f%?]+)(?<!/)")  # a valid target with nothing to decode
+_OF_DIRECTORIES: Final = ("recursive", "prefix", "limit", "start")  # parameters
+_ESCAPE_ADVICE: Final = "In a key, write ? as %3F."
 _SWITCHES: Final = {"": True, "true": True, "1": True, "false": False, "0": False}
 
 
@@ -140,7 +142,8 @@ def parse_parameters(query: str, allowed: Collection[str]) -> dict[str, bytes]:
         name = _decoded(encoded_name).decode("utf-8", "backslashreplace")
         if name not in allowed:
             known = f"It takes only {', '.join(allowed)}." if allowed else "It takes none."
-            raise invalid(f"This request has no parameter {quoted(name)}. {known} In a key, write ? as %3F.")
+            advice = "For a directory, end the path with a slash." if name in _OF_DIRECTORIES else _ESCAPE_ADVICE
+            raise invalid(f"This request has no parameter {quoted(name)}. {known} {advice}")
         if name in parameters:
             raise invalid(f"The parameter {name} is given twice. Give it once.")
         parameters[name] = _decoded(value)

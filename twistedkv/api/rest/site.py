@@ -197,7 +197,7 @@ class _Responder:
 
     def serve(self, body: bytes, peer: Peer, outlet: Outlet) -> Callable[[], None] | None:
         """See :class:`~twistedkv.protocols.http.Responder`."""
-        exchange = Exchange(self.services, self.headers, peer, outlet, self.is_change)
+        exchange = Exchange(self.services, self.headers, self.request.name, peer, outlet, self.is_change)
         exchange.run(self.work(exchange, self.request, body))
         return None if exchange.is_over else exchange.cancel
 

@@ -22,6 +22,7 @@ _HELP_LINE: Final = re.compile(r"^ +(?:-(?P<letter>\S), )?(?P<name>--[\w.-]+)(?P
 # The help of curl 7.68 does not show that these take a value.
 _WITH_UNLISTED_VALUE: Final = ("--parallel-max", "--quote", "--request-target", "--stderr", "--tlspassword")
 _LOGINS: Final = ("--user", "--oauth2-bearer", "--netrc", "--netrc-file", "--netrc-optional")
+_METHODS: Final = ("GET", "HEAD", "PUT", "POST", "DELETE")
 _EXPANDING: Final = "--expand-"  # from curl 8.3 on, the value of --expand-data is that of --data with variables
 _KEPT_IN_PATH: Final = "!\"$%&'()*+,/:;<=>?@[\\]^`{|}"  # not "#", because curl would drop the rest of the key
 _URL: Final = re.compile(r"[a-zA-Z]+://|[^/]*:[0-9]+(?:/|$)")
@@ -163,4 +164,5 @@ def _path(word: str) -> Word:
         hint = "name the server before the command: tkv --endpoints=URL curl /PATH"
         raise CommandError("tkv curl takes paths, not URLs", Status.BAD_ARGUMENTS, hint)
     hint = f"a path begins with a slash, as in /kv/{word.removeprefix('kv/') or 'KEY'}"
+    hint += f"; a method needs -X {word}" if word in _METHODS else "; a value needs -d before it"
     raise CommandError(f"{word!r} is not a path", Status.BAD_ARGUMENTS, hint)
