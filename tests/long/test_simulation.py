@@ -162,3 +162,7 @@ class LackingSafeguardTests(SynchronousTestCase):
     def test_second_look(self) -> None:
         """Members that believe a passing error in their databases do not come back."""
         self.assert_noticed("second-look", "does not serve")
+
+    def test_confirmed_heartbeat(self) -> None:
+        """A lock of the HTTP API expires early if a heartbeat is acknowledged that the leader has not confirmed."""
+        self.assert_noticed("confirmed-heartbeat", "has lost its lock")

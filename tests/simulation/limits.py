@@ -6,6 +6,7 @@ from functools import partial
 
 from twisted.python.monkey import MonkeyPatcher
 
+from twistedkv.api.rest.watching import polls, streams
 from twistedkv.app.member import ports
 from twistedkv.protocols.http2.limits import Limits
 from twistedkv.protocols.sockets import loopback
@@ -33,6 +34,10 @@ def lowered_limits() -> MonkeyPatcher:
         (readmemory, "LARGE_READS_BYTES", 30_000),
         (readmemory, "CONNECTION_BYTES", 24_000),
         (watch_backlog, "BACKLOG_BYTES", 4_000),
+        # The HTTP API: room for two long polls, and most changes with a large value are encoded in slices.
+        (polls, "MAX_POLL_BYTES", 3_000),
+        (streams, "_SMALL_BYTES", 200),
+        (streams, "HEARTBEAT_S", 1.5),
         # Changes on their way.
         (proposals, "MAX_BATCH_BYTES", 4_000),
         (raft, "MAX_BACKLOG_BYTES", 20_000),

@@ -9,7 +9,15 @@ from tests.simulation import ordeals
 from tests.simulation.faults import KINDS
 from tests.simulation.machines.network import Quality
 
-ALL_FEATURES = {"sqlite": True, "encryption": True, "backups": True, "users": True, "certificates": True, "replicas": 1}
+ALL_FEATURES = {
+    "sqlite": True,
+    "encryption": True,
+    "backups": True,
+    "users": True,
+    "certificates": True,
+    "replicas": 1,
+    "http": True,
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,6 +51,7 @@ class SimulationPlan:
     backups: bool
     users: bool
     certificates: bool  # with invitations, revocations and a new CA
+    http: bool  # some of the clients use the HTTP API
 
     @property
     def features(self) -> list[str]:
@@ -89,4 +98,5 @@ class SimulationPlan:
             backups=random.random() < 0.4,
             users=random.random() < 0.4,
             certificates=random.random() < 0.25,
+            http=random.random() < 0.5,
         )

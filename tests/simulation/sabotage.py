@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from copy import copy
 from functools import partial
 from itertools import takewhile
@@ -12,9 +13,11 @@ from twisted.python.monkey import MonkeyPatcher
 
 from tests.simulation.machines.observed import ObservedLog, ObservedReactions, Parts
 from twistedkv.api.opencalls import OpenCalls
+from twistedkv.api.rest.leases import Leases
 from twistedkv.api.services.reader import Reader
 from twistedkv.app.healing.examination import Finding, Verdict
 from twistedkv.app.healing.healer import Healer
+from twistedkv.errors import KVError
 from twistedkv.protocols.tls.revocation import RevocationWatch
 from twistedkv.raft.messages import Entry, HardState, Role, SnapshotMeta
 from twistedkv.raft.node import RaftNode
@@ -131,7 +134,7 @@ RENEWS_WITHOUT_ASKING = Parts(reactions=CertainMember)
 
 # --- members that lack one safeguard; any plan may show that ---------------------------------------------------------
 
-_check, _read = Reader.check, Reader.read
+_check, _read, _renew = Reader.check, Reader.read, Leases.renew
 
 
 def _read_as_checked_on_arrival(reader: Reader, call: Any, ranges: Any, begin: Any) -> Any:
@@ -151,6 +154,13 @@ async def _believe_the_first_error(healer: Healer) -> None:
     healer._finding = Finding(Verdict.DAMAGED, error=DamagedError(healer.healing.reason))
 
 
+async def _renew_unconfirmed(leases: Leases, exchange: Any, key: bytes, lease_id: int, ttl_s: int) -> bool:
+    """Takes each heartbeat of the key's own lease for a success, even if the leader has not renewed the lease."""
+    with suppress(KVError):
+        await _renew(leases, exchange, key, lease_id, ttl_s)
+    return leases._is_own(key, lease_id)
+
+
 def _nothing(*_: object) -> None:
     """Takes the place of a safeguard."""
 
@@ -165,5 +175,6 @@ LACKING: dict[str, Callable[[], MonkeyPatcher]] = {
         "limit-of-the-log": [(RaftState, "is_full", False)],
         "limit-of-v2-events": [(V2History, "_trim", _nothing)],
         "second-look": [(Healer, "_examine", _believe_the_first_error)],
+        "confirmed-heartbeat": [(Leases, "renew", _renew_unconfirmed)],
     }.items()
 }

@@ -16,6 +16,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import ROOT
 from tests.simulation.__main__ import digest
+from tests.simulation.machines.network import PERFECT
 from tests.simulation.plan import ALL_FEATURES
 from tests.simulation.seedscase import SeedsCase
 from tests.simulation.world import scratch
@@ -31,6 +32,15 @@ class SimulationTests(SeedsCase):
         worlds = self.simulate(range(5, 7), size=3, **ALL_FEATURES)
         happened = sum((world.counts for world in worlds), Counter())
         self.assertEqual([what for what in ("invite", "guest reads", "shut out", "restore") if not happened[what]], [])
+
+    def test_http_api(self) -> None:
+        """Its locks hold, its long polls and streams miss nothing, and its guests are shut out like others."""
+        mild = {"faults": ("isolate",), "fault_pause_s": 4.0, "quality": PERFECT, "ordeal": "", "reconfigures": False}
+        busy = {"keys": 5, "clients": 4, "client_pause_s": 0.1}
+        worlds = self.simulate(range(12, 14), size=3, http=True, users=True, certificates=False, **mild, **busy)
+        happened = sum((world.counts for world in worlds), Counter())
+        expected = ("next page", "heartbeat", "poll has waited", "stream resumes", "guest reads by HTTP")
+        self.assertEqual([what for what in expected if not happened[what]], [])
 
     def test_a_leader_whose_disk_hangs(self) -> None:
         """The other members go on, and expire leases."""

@@ -21,6 +21,7 @@ from tests.simulation.actors.actor import Actor
 from tests.simulation.actors.cast import Cast
 from tests.simulation.actors.leasing import Promises
 from tests.simulation.checks.history import OperationHistory
+from tests.simulation.checks.locks import Tenures
 from tests.simulation.checks.raft import RunChecks
 from tests.simulation.checks.recovery import judge, unsettled
 from tests.simulation.checks.truth import Violation
@@ -87,6 +88,8 @@ class World:
         self.checks = RunChecks(lambda lease_id: self.promises.ended(lease_id, self.clock.seconds()), self.clock.wall_s)
         self.truth = self.checks.truth
         self.history = OperationHistory(self.truth)
+        self.tenures = Tenures(self.truth)
+        self.unanswered: dict[object, str] = {}  # the requests to the HTTP API whose connections are open
         self.network = SimulatedNetwork(self.clock, self.random, self)
         self.bucket: dict[str, bytes] = {}  # the backups
         self.cluster = SimulatedCluster(self, directory)

@@ -11,7 +11,11 @@ from tests.simulation.actors.actor import Actor
 from tests.simulation.actors.administrator import Administrator
 from tests.simulation.actors.certificates import AuthorityChanger, redeem
 from tests.simulation.actors.clients import END_KEY, FIRST_KEY, SimulatedClient
-from tests.simulation.actors.guests import Browser, Doorkeeper
+from tests.simulation.actors.guests import Browser, Doorkeeper, Guest
+from tests.simulation.actors.http.clients import HTTPClient
+from tests.simulation.actors.http.following import Poller, Streamer
+from tests.simulation.actors.http.guests import HTTPGuest
+from tests.simulation.actors.http.locking import Locker
 from tests.simulation.actors.leasing import Owner
 from tests.simulation.actors.v2clients import V2Client
 from tests.simulation.actors.watching import SimulatedWatcher
@@ -28,11 +32,14 @@ class Cast:
         self._world = world
         self._actors: list[Actor] = []
         self._watchers: list[SimulatedWatcher] = []
+        self._followers: list[Poller | Streamer] = []
 
     def start_clients(self) -> None:
         """Start those who read and write."""
         world, plan, random = self._world, self._world.plan, self._world.random
-        self._start(*(SimulatedClient(world, f"c{number}") for number in range(plan.clients)))
+        for number in range(plan.clients):
+            kind = HTTPClient if plan.http and number % 2 else SimulatedClient
+            self._start(kind(world, f"c{number}"))
         self._start(*(Owner(world, b"l%d" % number) for number in range(plan.owners)))
         self._start(*(V2Client(world) for _ in range(plan.v2_clients)))
         for number in range(plan.watchers):
@@ -40,8 +47,13 @@ class Cast:
             watcher = SimulatedWatcher(world, f"w{number}", key, end, random.choice([1, 1, 20]), random.random() < 0.5)
             self._watchers.append(watcher)
             world.clock.callLater(random.random() * plan.chaos_s / 2, watcher.start)
+        if plan.http:
+            self._start(Locker(world, "h0"), Locker(world, "h1"))
+            self._followers = [Poller(world), Streamer(world)]
+            for follower in self._followers:
+                follower.start()
         if plan.users or plan.certificates:
-            self._start(Doorkeeper(world))
+            self._start(Doorkeeper(world, [Guest, HTTPGuest] if plan.http else [Guest]))
         if plan.certificates:
             self._start(Browser(world))
         if plan.encryption:
@@ -68,6 +80,11 @@ class Cast:
         for watcher in self._watchers:
             if watcher.expected() is not None:
                 return f"a watch has not seen {watcher.expected()}"
+        for follower in self._followers:
+            if follower.missing() is not None:
+                return f"the {type(follower).__name__} has not seen {follower.missing()}"
+        for request in self._world.unanswered.values():
+            return f"there is no response to {request}"
         return None
 
     def _start(self, *actors: Actor) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any
+from typing import Any, Self
 
 from cryptography import x509
 from google.protobuf.message import Message
@@ -18,39 +18,33 @@ from twistedkv.errors import Code, KVError, RPCError, error_of
 from twistedkv.pb.methods import Kind, Method
 from twistedkv.protocols.grpc.client import ClientStream, GrpcClientConnection
 from twistedkv.protocols.sockets.loopback import LoopbackTransport
-from twistedkv.protocols.tls.contexts import TLSConfig
+from twistedkv.protocols.tls.contexts import CLIENT_ALPN, TLSConfig
 from twistedkv.protocols.tls.issued import DER
 from twistedkv.protocols.tls.layer import ClientContext, HandshakeLimiter, TLSTransport
 
 _GREETING_S = 1.0
 
 
-class Connection(Protocol):
-    """One client's connection to one process.
+class BaseConnection(Protocol):
+    """One client's connection to one process, whatever protocol it speaks."""
 
-    Attributes:
-        token: sent with each call, if there is one.
-    """
+    alpn: tuple[str, ...]
 
     def __init__(self, machine: Machine) -> None:
         self.machine = machine
         self.process = machine.process
-        self.token = ""
         self._clock = machine.world.clock
-        self._grpc = GrpcClientConnection()
         self._socket: LoopbackTransport
-        self._is_flushing = False
-        self._greeted: Deferred[None] = Deferred()  # fires with the first frame of the server
 
     @classmethod
-    def as_root(cls, machine: Machine) -> Connection:
+    def as_root(cls, machine: Machine) -> Self:
         """Connect like a program that embeds the member, which needs no login. The machine must serve clients."""
         connection = cls(machine)
         connection.open(connection, as_root=True)
         return connection
 
     @classmethod
-    async def to_port(cls, machine: Machine, tls: TLSConfig | None) -> Connection:
+    async def to_port(cls, machine: Machine, tls: TLSConfig | None) -> Self:
         """Connect through the port of a machine that serves clients.
 
         Args:
@@ -63,18 +57,21 @@ class Connection(Protocol):
         if tls is None:
             connection.open(connection, as_root=False)
             return connection
-        context = ClientContext(tls, clock, verify=bool(tls.trusted_ca_file))
+        context = ClientContext(tls, clock, cls.alpn, verify=bool(tls.trusted_ca_file))
         wrap, shaken = context.wrap_for(machine.config.advertise_client_urls[0].host), Deferred[None]()
         layer = TLSTransport(connection, clock, wrap, HandshakeLimiter(), ready=shaken)
         connection.open(layer, as_root=False)
         try:
             await shaken
-            await connection._greeted.addTimeout(_GREETING_S, clock)  # in TLS 1.3, a refusal follows the handshake
+            await connection._accepted()
             connection._check_dates(tls, layer.certificate)
         except (OSError, ConnectionDone, TimeoutError) as error:
             connection.close()
             raise RPCError(Code.UNAVAILABLE, f"no connection: {error}") from error
         return connection
+
+    async def _accepted(self) -> None:
+        """Wait for the server's greeting, if the protocol has one. In TLS 1.3, a refusal follows the handshake."""
 
     def _check_dates(self, tls: TLSConfig, server_certificate: bytes) -> None:
         """Do what OpenSSL does on both sides."""
@@ -90,15 +87,9 @@ class Connection(Protocol):
         self._socket = LoopbackTransport(self._clock, outermost)
         self.process.accept(self._socket, as_root=as_root)
 
-    @property
-    def is_open(self) -> bool:
-        """Whether new calls can be made."""
-        return not (self._grpc.closing or self._grpc.is_leaving)
-
     def close(self) -> None:
         """End the connection and its calls."""
         self._socket.loseConnection()
-        self._grpc.closing = True
 
     def stop_reading(self) -> None:
         """Leave all that the member sends in the socket, until :meth:`read_on`."""
@@ -107,6 +98,35 @@ class Connection(Protocol):
     def read_on(self) -> None:
         """Read again."""
         self._socket.resumeProducing()
+
+
+class Connection(BaseConnection):
+    """A connection of a gRPC client.
+
+    Attributes:
+        token: sent with each call, if there is one.
+    """
+
+    alpn = CLIENT_ALPN
+
+    def __init__(self, machine: Machine) -> None:
+        super().__init__(machine)
+        self.token = ""
+        self._grpc = GrpcClientConnection()
+        self._is_flushing = False
+        self._greeted: Deferred[None] = Deferred()  # fires with the first frame of the server
+
+    async def _accepted(self) -> None:
+        await self._greeted.addTimeout(_GREETING_S, self._clock)
+
+    @property
+    def is_open(self) -> bool:
+        """Whether new calls can be made."""
+        return not (self._grpc.closing or self._grpc.is_leaving)
+
+    def close(self) -> None:
+        super().close()
+        self._grpc.closing = True
 
     # --- calls ---------------------------------------------------------------------------------------
 

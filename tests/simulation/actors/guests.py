@@ -6,7 +6,7 @@ not read its responses for seconds, so that its requests wait while an administr
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from math import inf
 from typing import Any
@@ -17,7 +17,7 @@ from twisted.internet.defer import DeferredList
 from tests.simulation.actors.actor import Actor
 from tests.simulation.actors.certificates import log_in
 from tests.simulation.actors.clients import END_KEY, FIRST_KEY
-from tests.simulation.actors.connection import Connection
+from tests.simulation.actors.connection import BaseConnection, Connection
 from tests.simulation.checks.truth import Violation
 from twistedkv.errors import KVError, RoleExistsError, UserExistsError
 from twistedkv.pb import methods
@@ -36,10 +36,15 @@ _ALL_KEYS = pb.RangeRequest(key=FIRST_KEY, range_end=END_KEY)
 
 
 class Doorkeeper(Actor):
-    """An administrator who lets one guest after the other in, and shuts each out again."""
+    """An administrator who lets one guest after the other in, and shuts each out again.
 
-    def __init__(self, world: Any) -> None:
+    Args:
+        kinds: of the guests.
+    """
+
+    def __init__(self, world: Any, kinds: Sequence[type[Guest]]) -> None:
         super().__init__(world, pause_s=1.0)
+        self._kinds = kinds
         self._has_enabled = False
         self._number = 0
 
@@ -50,7 +55,8 @@ class Doorkeeper(Actor):
         name = f"guest{self._number}"
         if plan.users:
             await self._add_user(name)
-        guest = Guest(self.world, name, await log_in(self, name) if plan.certificates else None)
+        kind = self.random.choice(self._kinds)
+        guest = kind(self.world, name, await log_in(self, name) if plan.certificates else None)
         guest.start()
         await self.sleep(self.random.uniform(0.5, 3))
         method, request = self.random.choice(self._ways_out(name))
@@ -98,7 +104,7 @@ class Guest(Actor):
         super().__init__(world, pause_s=0.5)
         self._name = name
         self._tls = tls
-        self._line: Connection | None = None
+        self._line: Any = None  # the connection
         self._known_since_s: dict[object, float] = {}  # by process: since when it knows that the key is revoked
 
     def start(self) -> None:
@@ -110,6 +116,9 @@ class Guest(Actor):
             with suppress(KVError):
                 await self.act()
             await self.sleep(self.random.expovariate(2))
+        self._leave()
+
+    def _leave(self) -> None:
         if self._line is not None:
             self._line.close()
 
@@ -123,7 +132,7 @@ class Guest(Actor):
         if must_be_refused:
             raise Violation(f"{line.machine.name} still answers {self._name}, whose certificate is revoked")
 
-    async def _connected(self) -> Connection:
+    async def _connected(self) -> Any:
         """The guest's connection, on which it is logged in and watches all keys."""
         if self._line is None or not self._line.is_open:
             line = await Connection.to_port(self.any_machine(), self._tls)
@@ -136,7 +145,7 @@ class Guest(Actor):
             self._line = line
         return self._line
 
-    async def _read_late(self, line: Connection) -> None:
+    async def _read_late(self, line: BaseConnection) -> None:
         """Send many requests, of which the last ones have to wait until the guest reads the first responses."""
         line.stop_reading()
         self.world.clock.callLater(self.random.uniform(0, 4), line.read_on)
@@ -147,11 +156,11 @@ class Guest(Actor):
             await self.sleep(self.random.choice([0, 0.02]))
         await DeferredList(reads)
 
-    async def _try_to_read(self, line: Connection) -> None:
+    async def _try_to_read(self, line: BaseConnection) -> None:
         with suppress(KVError):
             await self._read(line)
 
-    async def _read(self, line: Connection) -> None:
+    async def _read(self, line: Any) -> None:
         kind = self.random.choice([methods.RANGE, methods.TXN, methods.RANGE_STREAM])
         if kind is methods.RANGE_STREAM:
             parts = [each.range_response for each in await line.ask_for_all(kind, _ALL_KEYS, PATIENCE_S)]

@@ -7,6 +7,7 @@ from typing import Any, NamedTuple
 
 from tests.simulation.checks.truth import Violation
 from tests.simulation.limits import MESSAGE_BYTES
+from twistedkv.api.rest.watching import polls
 from twistedkv.raft import state as raft
 from twistedkv.raft.log import payload_bytes
 from twistedkv.server.core import proposals, readmemory
@@ -56,6 +57,10 @@ def _buffers(process: Any, member: Member) -> Iterator[_Buffer]:
     yield _Buffer("small reads", memory.small.held_bytes, readmemory.SMALL_READS_BYTES)
     yield _Buffer("large reads", memory.large.held_bytes, readmemory.LARGE_READS_BYTES)
     yield _Buffer("unread events", member.requests.hub.delivery.backlog.held_bytes, watch_backlog.BACKLOG_BYTES)
+
+    client_ports = process.service.namedServices.get("client-ports")
+    if process.ready and client_ports is not None:
+        yield _Buffer("long polls", client_ports._rest.polls.waiting_bytes, polls.MAX_POLL_BYTES)
 
     shipper = process.service.namedServices.get("shipping")
     if shipper is not None:

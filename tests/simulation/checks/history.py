@@ -15,6 +15,7 @@ class OperationHistory:
     def __init__(self, truth: Truth) -> None:
         self.revision = 0  # the highest revision in any linearizable response
         self.operations: dict[bytes, list[Operation]] = {}
+        self.refused: set[bytes] = set()  # values whose writers were told that nothing was changed
         self.answers = 0
         self.unknown = 0
         self._moment = 0
@@ -51,8 +52,11 @@ class OperationHistory:
         """Check the history of each key.
 
         Raises:
-            Violation: a history is not linearizable.
+            Violation: a history is not linearizable, or a refused change was made.
         """
+        for event in self._truth.events:
+            if event.value in self.refused:
+                raise Violation(f"{event} was made, and its client was told that it was refused")
         for key, operations in self.operations.items():
             refused = refusal(operations)
             if refused is not None:

@@ -90,6 +90,7 @@ async def judge(world: Any) -> None:
     if len(set(hashes.values())) != 1:
         raise Violation(f"HashKV differs: {hashes}")
     world.history.check()
+    world.tenures.check()
     if world.plan.encryption:
         check_secrecy(world)
     if world.plan.certificates:

@@ -146,6 +146,12 @@ class Truth:
             return None
         return events[position - 1]
 
+    def end_of(self, key: bytes, revision: int) -> int | None:
+        """The first revision after ``revision`` that deletes or creates a key; None if there is none yet."""
+        events = self._by_key.get(key, [])
+        later = events[bisect_right(events, revision, key=lambda event: event.revision) :]
+        return next((event.revision for event in later if event.value is None or event.version == 1), None)
+
     def live(self, revision: int) -> dict[bytes, KeyEvent]:
         """All keys that exist at a revision, with their newest changes."""
         found = ((key, self.at(key, revision)) for key in sorted(self._by_key))
@@ -160,6 +166,18 @@ class Truth:
         shown, live = [KeyEvent.of(pair) for pair in pairs], list(self.live(revision).values())
         if shown != live:
             raise Violation(f"{who} was shown {shown} at revision {revision}, and there were {live}")
+
+    def check_compacted(self, who: str, revision: int) -> None:
+        """Check the claim that a revision has been compacted.
+
+        Raises:
+            Violation: it has not.
+        """
+        compacted = self.entries[self.last].compacted
+        if revision >= compacted:
+            raise Violation(
+                f"{who} was told that revision {revision} is compacted, and only those below {compacted} are"
+            )
 
     def events_of(self, revision: int) -> list[KeyEvent]:
         """The changes of one revision."""

@@ -19,7 +19,7 @@ from twistedkv.api.rest.past import Past
 from twistedkv.api.rest.problems import invalid
 from twistedkv.api.rest.requests import Request, page_target
 from twistedkv.api.rest.watching.polls import Reading
-from twistedkv.api.services.reader import Reader
+from twistedkv.api.services.reader import Reader, Room
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.kv_pb2 import KeyValue
 from twistedkv.pb.methods import DELETE_RANGE, TXN
@@ -32,6 +32,8 @@ from twistedkv.storage.mvcc.levels import Page
 from twistedkv.storage.mvcc.store import Store
 
 PAGE_BYTES: Final = 4 << 20  # of keys and values; a page ends with the entry that exceeds this
+
+_HEAD_BYTES: Final = 1_000  # of a response, approximately
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -108,12 +110,15 @@ class Directories:
 
     def _encode(self, page: Page) -> Steps[list[bytes]]:
         parts = [b'{"keys":[']
+        size_bytes = 0
         for number, piece in enumerate(pieces([page.keys], self.store.slice, with_values=True)):
             if number:
                 yield
                 parts.append(b",")
             entries = [entry_of(KeyValue.FromString(pair)) for pair in (yield from pairs_of(piece))]
             parts.append(orjson.dumps(entries)[1:-1])
+            size_bytes += len(parts[-1])
+            yield Room(size_bytes + _HEAD_BYTES)  # escapes make JSON up to six times as long as the values
         folders = orjson.dumps([text_member("prefix", each) for each in page.folders])
         parts.append(b'],"folders":%b,"more":%b}\n' % (folders, orjson.dumps(page.next_start is not None)))
         return parts

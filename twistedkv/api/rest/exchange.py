@@ -124,6 +124,8 @@ class Exchange:
         """What the client is told about an error. An unexpected one is logged."""
         if isinstance(error, Problem):
             return error
+        if isinstance(error, OldAuthRevisionError) and not self.headers.token:  # its password or certificate is fine
+            return Problem(Kind.UNAVAILABLE, "Users or roles were changed during each attempt. Try again.")
         if not isinstance(error, KVError | CancelledError):
             self.services.log_failure(error, "a request to the HTTP API")
         problem = problem_of(for_client(error), is_change=self._is_change)
@@ -141,9 +143,9 @@ class Exchange:
         """Call a method with an encoded request, and return the call when it has succeeded. Raises its KVError."""
         attempts = _ATTEMPTS
         while True:
-            given = self.headers.login
+            given, was_enabled = self.headers.login, self.services.auth.enabled
             credentials: str | Login = self.headers.token
-            if given is not None and self.services.auth.enabled and method is not AUTHENTICATE:
+            if given is not None and was_enabled and method is not AUTHENTICATE:
                 credentials = await self._log_in(given)
             call = ServiceCall(self, Head(method.path, NEEDS_LEADER, None, credentials), message)
             call.start()
@@ -153,14 +155,18 @@ class Exchange:
             if call.error is None:
                 return call
             attempts -= 1
-            was_just_enabled = given is not None and isinstance(call.error, UserEmptyError)
+            was_just_enabled = not was_enabled and isinstance(call.error, UserEmptyError)
             if not (attempts and (was_just_enabled or isinstance(call.error, OldAuthRevisionError))):
                 raise call.error
 
     async def catch_up(self, request: Request) -> ServiceCall:
         """Wait until this member has all changes before the request, and check that the client may read its keys."""
         key, range_end = request.keys
-        return await self.call(RANGE, RangeRequest(key=key, range_end=range_end, count_only=True).SerializeToString())
+        count = await self.call(RANGE, RangeRequest(key=key, range_end=range_end, count_only=True).SerializeToString())
+        count.has_response = False  # otherwise the limits of reads would count the request's response twice
+        call = ServiceCall(self, count.head, count.message)
+        call.caller = count.caller
+        return call
 
     async def wait_for(self, deferred: Deferred[T]) -> T:
         """The result of a Deferred, which is cancelled if the client of a read disconnects."""
@@ -208,7 +214,7 @@ class ServiceCall(Call):
         error: when it has failed.
     """
 
-    __slots__ = ("error", "exchange", "parts")
+    __slots__ = ("error", "exchange", "has_response", "parts")
 
     def __init__(self, exchange: Exchange, head: Head, message: bytes) -> None:
         table = exchange.services.table
@@ -216,6 +222,7 @@ class ServiceCall(Call):
         self.exchange = exchange
         self.parts: Sequence[bytes] = ()
         self.error: BaseException | None = None
+        self.has_response = True  # whether the exchange's response counts as the memory of this call
 
     @property
     def response(self) -> bytes:
@@ -228,6 +235,8 @@ class ServiceCall(Call):
 
     @property
     def unsent_bytes(self) -> int:
+        if not self.has_response:
+            return 0
         return self.exchange.held_bytes or self.exchange.outlet.unsent_bytes
 
     @property

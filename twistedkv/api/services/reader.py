@@ -36,6 +36,13 @@ from twistedkv.turns import Slicer
 T = TypeVar("T")
 
 
+@dataclass(frozen=True, slots=True)
+class Room:
+    """A read yields this to wait until it may hold so much memory, if its response is larger than what it has read."""
+
+    size_bytes: int
+
+
 @dataclass(kw_only=True, eq=False)
 class Reader:
     """Runs the reads of all clients of a member."""
@@ -108,7 +115,9 @@ class _Queries:
     reservation: Reservation
     asked_bytes: int = 0
 
-    def ask(self, query: Query) -> Steps[Any]:
+    def ask(self, query: Query | Room) -> Steps[Any]:
+        if isinstance(query, Room):
+            return (yield from self.reservation.grow(query.size_bytes))
         self.asked_bytes += query.size_bytes
         yield from self.reservation.grow(self.asked_bytes)
         return (yield with_database(self.database, partial(self.database.ask_for_client, query)))
