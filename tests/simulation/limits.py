@@ -35,7 +35,7 @@ def lowered_limits() -> MonkeyPatcher:
         (readmemory, "CONNECTION_BYTES", 24_000),
         (watch_backlog, "BACKLOG_BYTES", 4_000),
         # The HTTP API: room for two long polls, and most changes with a large value are encoded in slices.
-        (polls, "MAX_POLL_BYTES", 3_000),
+        (polls, "MAX_POLL_BYTES", 8_000),
         (streams, "_SMALL_BYTES", 200),
         (streams, "HEARTBEAT_S", 1.5),
         # Changes on their way.

@@ -3,9 +3,8 @@
 A client is identified by the token in its metadata, or in the HTTP API by its password. Without either, the common name
 of its certificate is the user, if ``--client-cert-auth`` is set or the user was invited.
 
-etcd ignores certificates of clients of the JSON gateway, because
-its gateway connects to the server with a certificate of its own. Ours calls the services directly, so the certificate
-is always the client's.
+etcd ignores certificates of clients of the JSON gateway, because its gateway connects to the server with a certificate
+of its own. Ours calls the services directly, so the certificate is always the client's.
 
 Permissions for keys are checked where the keys are read (:mod:`twistedkv.api.services.reader`), and for writes when the
 log entry is applied. Calls that stay open are checked again when users or roles change: :mod:`twistedkv.api.opencalls`.

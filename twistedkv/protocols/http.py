@@ -176,6 +176,7 @@ class Route(NamedTuple):
     # The responder for a head that differs only in its target, which is given as it was sent and is not checked yet;
     # None if that head needs a route of its own.
     for_target: Callable[[bytes], Responder | None] | None = None
+    dropped: Answer | None = None  # sent instead of a response in parts if an HTTP/2 client has too much unread
 
 
 def bodiless(responder: Responder, fields: Fields) -> Route:
@@ -229,6 +230,11 @@ CORS: Final = Fields(
 STATUS_LINES: Final = {
     status.value: f"HTTP/1.1 {status.value} {status.phrase}\r\n".encode("ascii") for status in HTTPStatus
 }
+
+
+def is_refusal(status: int) -> bool:
+    """Whether a large request with this status was sent in vain. A failed condition is an ordinary result."""
+    return status >= HTTPStatus.BAD_REQUEST and status != HTTPStatus.PRECONDITION_FAILED
 
 
 def error_text(status: int, text: str, fields: Fields = ERROR_TEXT) -> Answer:

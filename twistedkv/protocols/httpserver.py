@@ -16,7 +16,18 @@ from twisted.internet.protocol import Protocol, connectionDone
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
-from twistedkv.protocols.http import STATUS_LINES, Answer, Fields, Fixed, Refusal, RequestHead, Responder, Route, Site
+from twistedkv.protocols.http import (
+    STATUS_LINES,
+    Answer,
+    Fields,
+    Fixed,
+    Refusal,
+    RequestHead,
+    Responder,
+    Route,
+    Site,
+    is_refusal,
+)
 from twistedkv.protocols.http1.bodies import (
     LAST_CHUNK,
     Body,
@@ -298,7 +309,7 @@ class HTTP1Connection(Protocol):
         """Send a complete response to the current request. If its body is incomplete, the connection is closed."""
         if self._state not in RESPONDING:
             return  # the client has disconnected
-        is_late = answer.status >= 400 and self._body_bytes > LARGE_BODY_BYTES
+        is_late = self._body_bytes > LARGE_BODY_BYTES and is_refusal(answer.status)
         if is_late or self._state is UPLOADING:
             self._head = self._head._replace(close=True)
         if is_late:

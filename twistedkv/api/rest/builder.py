@@ -65,7 +65,9 @@ class RestAPI:
             directories=Directories(store=store, reader=reader_of(member, access.identify), past=past),
             polls=self.polls,
             streams=Streams(store=store, past=past, clock=clock, slicer=self._slicer),
-            transactions=Transactions(max_ops=config.max_txn_ops, slicer=self._slicer),
+            transactions=Transactions(
+                max_ops=config.max_txn_ops, memory=member.requests.read_memory, slicer=self._slicer
+            ),
             max_request_bytes=config.max_request_bytes,
         )
         self.site = RestSite(Origins(config.cors), resources)

@@ -12,7 +12,7 @@ ANY: Final = "*"
 MAX_TAGS: Final = 32  # in one field
 
 # A tag without quotes is accepted, because a shell removes them so easily.
-_ELEMENT: Final = re.compile(r'[ \t]*(?:(?P<weak>W/)?"(?P<tag>[^"]*)"|(?P<bare>[^\s",]*))[ \t]*(?:,|\Z)')
+_ELEMENT: Final = re.compile(r'[ \t]*+(?:(?P<weak>W/)?"(?P<tag>[^"]*+)"|(?P<bare>[^\s",]*+))[ \t]*+(?:,|\Z)')
 
 
 class Conditions(NamedTuple):
@@ -72,7 +72,7 @@ def etag(tag: str) -> tuple[bytes, bytes]:
 def precondition_failed(tag: str) -> Problem:
     """The problem of a request whose conditions do not hold in the state with this tag."""
     if tag == ABSENT:
-        detail = "The key does not exist, or has expired. To create it, send If-None-Match: * instead of If-Match."
+        detail = "The key does not exist, or has expired. A PUT with If-None-Match: * instead of If-Match creates it."
         return Problem(Kind.PRECONDITION_FAILED, detail)
     detail = f'The condition does not hold, because the ETag is now "{tag}". Read again, and then decide.'
     return Problem(Kind.PRECONDITION_FAILED, detail, [etag(tag)])

@@ -14,11 +14,10 @@ import orjson
 
 from twistedkv.api.rest.conditions import NO_CONDITIONS, etag, precondition_failed
 from twistedkv.api.rest.documents import entry_of, text_member
-from twistedkv.api.rest.exchange import Exchange
+from twistedkv.api.rest.exchange import Exchange, Reading
 from twistedkv.api.rest.past import Past
 from twistedkv.api.rest.problems import invalid
 from twistedkv.api.rest.requests import Request, page_target
-from twistedkv.api.rest.watching.polls import Reading
 from twistedkv.api.services.reader import Reader, Room
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.kv_pb2 import KeyValue

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Coroutine, Generator, Sequence
 from dataclasses import dataclass
 from types import coroutine
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final, NamedTuple, TypeAlias, TypeVar
 
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.python.failure import Failure
@@ -32,6 +32,13 @@ Work: TypeAlias = Coroutine[Any, Any, Answer | None]
 """Returns the response, or None if the request stays open as a long poll or a stream."""
 
 _ATTEMPTS: Final = 5  # of a change that is refused because users or roles have changed since it was proposed
+
+
+class Reading(NamedTuple):
+    """The state of a key or a directory: its entity tag, and the response that shows it."""
+
+    tag: str
+    answer: Answer
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -133,6 +140,13 @@ class Exchange:
             return Problem(problem.kind, f"The request is for {quoted(self._name)}. {problem.detail}")
         return problem
 
+    def take_over(self, ended: ServiceCall) -> ServiceCall:
+        """A call of the same caller for a further read. The limits of reads count the response only for that one."""
+        ended.has_response = False
+        call = ServiceCall(self, ended.head, ended.message)
+        call.caller = ended.caller
+        return call
+
     # --- what the work may await -------------------------------------------------------------------
 
     async def ask(self, method: Method[Q, R], request: Q) -> R:
@@ -140,7 +154,10 @@ class Exchange:
         return method.response.FromString((await self.call(method, request.SerializeToString())).response)
 
     async def call(self, method: Method[Any, Any], message: bytes) -> ServiceCall:
-        """Call a method with an encoded request, and return the call when it has succeeded. Raises its KVError."""
+        """Call a method with an encoded request, and return the call when it has succeeded. Raises its KVError.
+
+        The work goes on at once. So after a put, it sees the store as that put has left it.
+        """
         attempts = _ATTEMPTS
         while True:
             given, was_enabled = self.headers.login, self.services.auth.enabled
@@ -163,10 +180,7 @@ class Exchange:
         """Wait until this member has all changes before the request, and check that the client may read its keys."""
         key, range_end = request.keys
         count = await self.call(RANGE, RangeRequest(key=key, range_end=range_end, count_only=True).SerializeToString())
-        count.has_response = False  # otherwise the limits of reads would count the request's response twice
-        call = ServiceCall(self, count.head, count.message)
-        call.caller = count.caller
-        return call
+        return self.take_over(count)
 
     async def wait_for(self, deferred: Deferred[T]) -> T:
         """The result of a Deferred, which is cancelled if the client of a read disconnects."""

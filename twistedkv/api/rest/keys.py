@@ -7,12 +7,11 @@ from typing import Final, NamedTuple
 
 from twistedkv.api.rest.conditions import ABSENT, ANY, NO_CONDITIONS, Conditions, etag, precondition_failed
 from twistedkv.api.rest.documents import lease_text
-from twistedkv.api.rest.exchange import Exchange
+from twistedkv.api.rest.exchange import Exchange, Reading
 from twistedkv.api.rest.leases import Leases
 from twistedkv.api.rest.past import Past
 from twistedkv.api.rest.problems import Kind, Problem, quoted
 from twistedkv.api.rest.requests import MAX_REVISION, Request
-from twistedkv.api.rest.watching.polls import Reading
 from twistedkv.errors import Code, KVError
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.kv_pb2 import KeyValue
@@ -100,7 +99,6 @@ class Keys:
         if request.conditions is NO_CONDITIONS:
             old_lease = self._lease_of(key)
             revision = (await exchange.ask(PUT, put)).header.revision
-            # A put is answered when its entry has been applied, and before the next one is.
             is_new = self.store.index.number(key, CREATE_REVISION) == revision
         else:
             outcome = await self._change(exchange, request, pb.RequestOp(request_put=put))
@@ -184,7 +182,7 @@ class Keys:
 
     def _lease_of(self, key: bytes) -> int:
         """The key's lease as far as this member knows. If it is behind, that lease only expires a little later."""
-        return self.store.index.number(key, LEASE) if self.leases.lessor else 0
+        return self.store.index.number(key, LEASE) if len(self.leases.lessor) > 0 else 0
 
 
 def _compares(key: bytes, conditions: Conditions) -> list[Compare]:

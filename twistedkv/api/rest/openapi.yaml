@@ -57,7 +57,7 @@ shared:
     "409": {description: The revision or the time is in the future.}
     "410": {description: The revision or the time is no longer in the history.}
     "412": {description: "`If-Match` does not hold.", headers: *etag}
-    "422": {description: The request has both `rev` and `at`.}
+    "422": {description: "The request has more than one of `rev`, `at` and `wait`."}
     "429": {description: The member is overloaded., headers: *retry-after}
     "500": {description: The member has failed.}
     "503": {description: The member cannot answer now., headers: *retry-after}
@@ -441,7 +441,7 @@ components:
       description: >-
         While `If-None-Match` names the current state, wait this long for another state, and then answer 304.
         A number of seconds, or a duration such as `30s`, of at most one hour.
-        The response comes at once without `If-None-Match`, and also with `rev` or `at`.
+        Without `If-None-Match`, the response comes at once. It cannot be given together with `rev` or `at`.
       schema:
         anyOf:
           - {type: integer, minimum: 0, maximum: 3600}
@@ -606,8 +606,8 @@ components:
       content: *problem
     Contradictory:
       description: >-
-        `contradictory`: the request has both `rev` and `at`, or one list of operations puts a key twice, or puts and
-        deletes it.
+        `contradictory`: the request has more than one of `rev`, `at` and `wait`, or one list of operations puts a key
+        twice, or puts and deletes it.
       content: *problem
     TooManyRequests:
       description: "`too-many-requests`: the member has too many requests, long polls or streams."

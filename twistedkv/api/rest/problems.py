@@ -16,6 +16,7 @@ from twistedkv.protocols.http import Answer, Fields
 RETRY_AFTER_S: Final = 1  # an election takes about as long
 
 _MAX_QUOTED: Final = 100  # characters of a client's text in a message
+_TITLES: Final = {413: "Content Too Large", 422: "Unprocessable Content"}  # Python before 3.13 has older ones
 _CHALLENGE: Final = b'Basic realm="twistedkv", charset="UTF-8", Bearer realm="twistedkv"'
 
 
@@ -67,7 +68,7 @@ class Problem(Exception):
     def json(self) -> bytes:
         """The problem details, on one line."""
         status = self.kind.status
-        title = HTTPStatus(status).phrase
+        title = _TITLES.get(status) or HTTPStatus(status).phrase
         details = {"type": "about:blank", "title": title, "status": status, "code": self.kind.code}
         return orjson.dumps({**details, "detail": self.detail})
 

@@ -29,7 +29,10 @@ MAX_REVISION: Final = 2**63 - 1
 
 _BAD_ESCAPE: Final = re.compile(r"%(?![0-9A-Fa-f]{2})")
 _NUMBER: Final = re.compile(r"[0-9]{1,19}")
-_STREAM_TYPE: Final = re.compile(r"(?:^|,)\s*text/event-stream\s*(?:;(?!\s*q=0(?:\.0*)?\s*(?:,|$))|,|$)", re.IGNORECASE)
+_MAX_DURATION: Final = 100  # characters; parsing a very long one would hold up the member
+_STREAM_TYPE: Final = "text/event-stream"
+_PLAIN_TYPES: Final = ("application/json", "application/octet-stream", "text/plain")
+_WEIGHT: Final = re.compile(r"q=([01](?:\.[0-9]{0,3})?)")
 _PLAIN_DIRECTORY: Final = re.compile(rb"(?:(?!\.\.?/)[^/\\\x00]+/)*")  # no client or proxy changes its path
 _PLAIN_KEY: Final = re.compile(rb"/kv/([^\x00-\x20\x7f%?]+)(?<!/)")  # a valid target with nothing to decode
 _OF_DIRECTORIES: Final = ("recursive", "prefix", "limit", "start")  # parameters
@@ -47,6 +50,7 @@ class Headers(NamedTuple):
     last_event_id: str
     content_encoding: str  # empty if the body is not encoded
     has_content_range: bool
+    size_bytes: int  # of all fields
 
 
 class Request(NamedTuple):
@@ -88,10 +92,11 @@ def parse_headers(fields: tuple[tuple[str, str], ...]) -> Headers:
         conditions=parse_conditions(values.get("if-match"), values.get("if-none-match")),
         login=login,
         token="" if login else token.strip() if scheme.lower() == "bearer" else authorization,
-        wants_stream=_STREAM_TYPE.search(values.get("accept", "")) is not None,
+        wants_stream=_prefers_stream(values.get("accept", "")),
         last_event_id=values.get("last-event-id", ""),
         content_encoding="" if encoding.lower() == "identity" else encoding,
         has_content_range="content-range" in values,
+        size_bytes=sum(len(name) + len(value) for name, value in fields),
     )
 
 
@@ -108,6 +113,9 @@ def parse_request(path: str, query: str, allowed: Collection[str], conditions: C
     parameters = parse_parameters(query, [*naming, *allowed])
     if "rev" in parameters and "at" in parameters:
         raise Problem(Kind.CONTRADICTORY, "The parameters rev and at both choose a revision. Leave out one of them.")
+    if "wait" in parameters and ("rev" in parameters or "at" in parameters):
+        detail = "The past does not change, so there is nothing to wait for. Send your ETag as If-None-Match instead."
+        raise Problem(Kind.CONTRADICTORY, detail)
     for each in naming:
         if parameters.get(each) == b"":  # a variable that is not set must not turn into "all keys"
             raise invalid(f"The parameter {each} is empty. Give it a value.")
@@ -166,6 +174,16 @@ def page_target(request: Request, revision: int, start: bytes) -> str:
     return f"{path}?{urlencode(parameters, quote_via=quote)}"
 
 
+def _prefers_stream(accept: str) -> bool:
+    """Whether ``Accept`` ranks a stream above the other types that it names. Generated clients name all of them."""
+    weights: dict[str, float] = {}
+    for element in accept.lower().split(","):
+        media_type, *parameters = map(str.strip, element.split(";"))
+        given = [float(weight[1]) for weight in map(_WEIGHT.fullmatch, parameters) if weight]
+        weights[media_type] = given[0] if given else 1.0
+    return weights.get(_STREAM_TYPE, 0.0) > max(weights.get(each, 0.0) for each in _PLAIN_TYPES)
+
+
 def _decoded(text: str) -> bytes:
     """The bytes of a part of the target, which the connection has decoded as Latin-1."""
     data = text.encode("latin-1")
@@ -189,6 +207,8 @@ def _seconds(parameters: dict[str, bytes], name: str, longest_s: int) -> float |
     if name not in parameters:
         return None
     text = parameters[name].decode("latin-1")
+    if len(text) > _MAX_DURATION:
+        raise invalid(f"The parameter {name} is too long for a duration such as 30s.")
     try:
         seconds = int(text) if _NUMBER.fullmatch(text) else parse_duration_s(text)
     except ValueError:

@@ -25,7 +25,7 @@ from twistedkv.api.rest.requests import (
     parse_request,
     plain_key,
 )
-from twistedkv.api.rest.transactions import Transactions
+from twistedkv.api.rest.transactions import Transactions, results_lost
 from twistedkv.api.rest.watching.polls import Polls, Resource
 from twistedkv.api.rest.watching.streams import Streams, refusal
 from twistedkv.errors import KVError, RequestTooLargeError
@@ -50,6 +50,8 @@ _Work: TypeAlias = Callable[[Exchange, Request, bytes], Work]  # the bytes are t
 _READS: Final = ("GET", "HEAD")
 _ALL_KEYS: Final = Request(b"", is_directory=True)  # what a transaction may be about
 _JSON_PER_BYTE: Final = 2  # Base64 and escapes make JSON longer than the request that it stands for
+_PAGE_DROPPED: Final = Problem(Kind.TOO_MANY_REQUESTS, "Read the earlier responses of this connection first.").answer()
+_RESULT_DROPPED: Final = results_lost("this connection has too many unread responses").answer()
 _TOO_LARGE: Final = problem_of(RequestTooLargeError(), is_change=True).answer()
 
 # The methods of each kind of resource, with their parameters.
@@ -116,8 +118,7 @@ class NoResources:
     def route(self, method: str, path: str, query: str, headers: Headers, fields: Fields) -> Route:
         """See :class:`_Resources`."""
         problem = problem_of(self.error, is_change=False)
-        is_resumed = headers.wants_stream and bool(headers.last_event_id)
-        return bodiless(Fixed(refusal(problem, is_resumed=is_resumed)), fields)
+        return bodiless(Fixed(refusal(problem, headers)), fields)
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -140,7 +141,9 @@ class Resources:
             if headers.conditions.match is not None or headers.conditions.none_match is not None:
                 raise invalid('A transaction takes no If-Match or If-None-Match. Put its conditions into "if".')
             responder = _Responder(self.services, headers, self._txn, _ALL_KEYS, is_change=True)
-            return Route(responder, fields, _JSON_PER_BYTE * self.max_request_bytes, _too_large)
+            return Route(
+                responder, fields, _JSON_PER_BYTE * self.max_request_bytes, _too_large, dropped=_RESULT_DROPPED
+            )
         is_directory = path.endswith("/")
         is_stream = headers.wants_stream and method in _READS
         allowed = (_DIRECTORY if is_directory else _KEY)[method]
@@ -159,11 +162,11 @@ class Resources:
         for_target = None if query or is_directory else responder.for_target
         if method == "PUT":
             return Route(responder, fields, self.max_request_bytes, _too_large, for_target=for_target)
-        return Route(responder, fields, MAX_DISCARDED_BYTES, None, for_target=for_target)
+        return Route(responder, fields, MAX_DISCARDED_BYTES, None, for_target=for_target, dropped=_PAGE_DROPPED)
 
     async def _get(self, exchange: Exchange, request: Request, body: bytes) -> Answer | None:
         resource: Resource = self.directories if request.is_directory else self.keys
-        if request.wait_s and not request.is_past:
+        if request.wait_s:
             return await self.polls.answer(exchange, resource, request)
         return (await resource.read(exchange, request)).answer
 

@@ -6,6 +6,7 @@ import binascii
 import json
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, Final
 
 import orjson
@@ -15,14 +16,15 @@ from twistedkv.api.rest.documents import Document, entry_of
 from twistedkv.api.rest.exchange import Exchange
 from twistedkv.api.rest.problems import Kind, Problem, invalid, quoted
 from twistedkv.api.rest.requests import MAX_REVISION
-from twistedkv.errors import TooManyOpsError
+from twistedkv.errors import KVError, TooManyOpsError
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.keys import prefix_range
 from twistedkv.pb.methods import TXN
 from twistedkv.pb.rpc_pb2 import Compare
 from twistedkv.protocols.http import JSON, Answer, Fields
 from twistedkv.protocols.parts import Part, take_fields
-from twistedkv.slices import Steps
+from twistedkv.server.core.readmemory import ReadMemory, Reservation
+from twistedkv.slices import Steps, at_once
 from twistedkv.turns import Slicer
 
 _EXAMPLE: Final = '{"if": [{"key": "a", "value": "1"}], "then": [{"op": "put", "key": "a", "value": "2"}], "else": []}'
@@ -38,16 +40,30 @@ class Transactions:
     """Answers the requests for transactions."""
 
     max_ops: int
+    memory: ReadMemory
     slicer: Slicer
 
     async def answer(self, exchange: Exchange, body: bytes) -> Answer:
         """Run a transaction. The status is 200 whether its conditions hold or not."""
         call = await exchange.call(TXN, parse_transaction(body, self.max_ops).SerializeToString())
         message, call.parts = list[Part](call.parts), ()
-        return await exchange.wait_for(self.slicer.run(self._encode(message)))
+        size_bytes = sum(map(len, message))
+        if size_bytes <= slice_bytes(self.slicer.size):
+            answer = at_once(self._encode(exchange, message, None))
+            return answer._replace(body=b"".join(answer.parts), parts=())
+        encode = partial(self._encode, exchange, message)
+        steps = self.memory.run(exchange.take_over(call), lambda: size_bytes, encode)
+        try:
+            return await exchange.wait_for(self.slicer.run(steps))
+        except KVError as error:
+            raise results_lost(error.text.removeprefix("twistedkv: ")) from None
 
-    def _encode(self, message: list[Part]) -> Steps[Answer]:
-        """Encode a ``TxnResponse``, which may have a large value for each operation."""
+    def _encode(self, exchange: Exchange, message: list[Part], reservation: Reservation | None) -> Steps[Answer]:
+        """Encode a ``TxnResponse``, which may have a large value for each operation.
+
+        Args:
+            reservation: grows with the JSON, which escapes make up to six times as long. None for a small response.
+        """
         whole = pb.TxnResponse()  # without the results
         results: list[bytes] = []
         while data := take_fields(message, slice_bytes(self.slicer.size)):
@@ -55,12 +71,20 @@ class Transactions:
             for result in whole.responses:
                 results += (b",", orjson.dumps(_result_of(result)))
             whole.ClearField("responses")
-            if message:
+            if reservation is not None:
+                exchange.held_bytes = sum(map(len, results))
+                yield from reservation.grow(exchange.held_bytes)
                 yield
         revision = whole.header.revision
         opening = b'{"succeeded":%b,"revision":%d,"results":[' % (orjson.dumps(whole.succeeded), revision)
         fields = Fields([*JSON.pairs, (b"KV-Revision", b"%d" % revision)])
         return Answer(200, fields, b"", parts=[opening, *results[1:], b"]}\n"])
+
+
+def results_lost(cause: str) -> Problem:
+    """The problem of a transaction that has run, but whose response cannot be sent."""
+    detail = f"The transaction has run, but its results are lost: {cause}. Read the keys before you repeat it."
+    return Problem(Kind.OUTCOME_UNKNOWN, detail)
 
 
 def parse_transaction(body: bytes, max_ops: int) -> pb.TxnRequest:

@@ -18,6 +18,8 @@ from urllib.parse import quote
 from twistedkv.cli.failures import CommandError, Status
 from twistedkv.cli.options import GLOBAL_OPTIONS
 
+KEYS_PATH: Final = "/kv/"
+
 _HELP_LINE: Final = re.compile(r"^ +(?:-(?P<letter>\S), )?(?P<name>--[\w.-]+)(?P<value> [<\[])?", re.MULTILINE)
 # The help of curl 7.68 does not show that these take a value.
 _WITH_UNLISTED_VALUE: Final = ("--parallel-max", "--quote", "--request-target", "--stderr", "--tlspassword")
@@ -158,7 +160,7 @@ def _value_of(written: str, remaining: Iterator[str]) -> str:
 def _path(word: str) -> Word:
     """A path, with those characters escaped that cannot be in a URL."""
     if word.startswith("/"):
-        return Word(quote(os.fsencode(word), safe=_KEPT_IN_PATH), is_path=True)
+        return Word(quote(os.fsencode(_without_dot_segments(word)), safe=_KEPT_IN_PATH), is_path=True)
     # curl would take the word for another server's name, and send the credentials there.
     if _URL.match(word):
         hint = "name the server before the command: tkv --endpoints=URL curl /PATH"
@@ -166,3 +168,14 @@ def _path(word: str) -> Word:
     hint = f"a path begins with a slash, as in /kv/{word.removeprefix('kv/') or 'KEY'}"
     hint += f"; a method needs -X {word}" if word in _METHODS else "; a value needs -d before it"
     raise CommandError(f"{word!r} is not a path", Status.BAD_ARGUMENTS, hint)
+
+
+def _without_dot_segments(word: str) -> str:
+    """Write a key with ``..`` so that curl cannot clean it. With -G or -T it does that despite --path-as-is."""
+    path, mark, query = word.partition("?")
+    name = path.removeprefix(KEYS_PATH)
+    if name == path or {".", ".."}.isdisjoint(name.split("/")):
+        return word
+    end = "/" if name.endswith("/") else ""
+    escaped = name.removesuffix(end).replace("/", "%2F").replace(".", "%2E")
+    return f"{KEYS_PATH}{escaped}{end}{mark}{query}"

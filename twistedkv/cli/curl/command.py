@@ -9,6 +9,7 @@ import os
 import shutil
 import signal
 import subprocess
+import tempfile
 from base64 import b64encode
 from collections.abc import Sequence
 from typing import Final, NoReturn
@@ -20,7 +21,7 @@ from click.shell_completion import CompletionItem
 from twistedkv.cli.command import settings
 from twistedkv.cli.completion import complete_key
 from twistedkv.cli.connections.target import Target
-from twistedkv.cli.curl.arguments import Operation, Options, parse_operations
+from twistedkv.cli.curl.arguments import KEYS_PATH, Operation, Options, parse_operations
 from twistedkv.cli.curl.server import choose_endpoint, find_target, log_in
 from twistedkv.cli.failures import CommandError
 from twistedkv.cli.options import complete_file
@@ -28,7 +29,6 @@ from twistedkv.client.transport.endpoints import Endpoint
 
 NOT_INSTALLED: Final = 127  # the exit status, as in a shell
 
-_KEYS_PATH: Final = "/kv/"
 _GATEWAY_PATH: Final = "/v3"
 
 
@@ -42,10 +42,10 @@ class _PassingCommand(click.Command):
 
 def _complete(context: click.Context, parameter: click.Parameter, incomplete: str) -> list[CompletionItem]:
     """Complete a key after ``/kv/``, and otherwise a file name."""
-    if not incomplete.startswith(_KEYS_PATH):
+    if not incomplete.startswith(KEYS_PATH):
         return complete_file(context, parameter, incomplete)
-    keys = complete_key(context, parameter, unquote(incomplete.removeprefix(_KEYS_PATH), errors="surrogateescape"))
-    return [CompletionItem(_KEYS_PATH + quote(os.fsencode(key.value))) for key in keys]
+    keys = complete_key(context, parameter, unquote(incomplete.removeprefix(KEYS_PATH), errors="surrogateescape"))
+    return [CompletionItem(KEYS_PATH + quote(os.fsencode(key.value))) for key in keys]
 
 
 @click.command(cls=_PassingCommand, options_metavar="")
@@ -118,13 +118,23 @@ def _tls_options(operation: Operation, target: Target) -> list[str]:
 
 
 def _login_options(operation: Operation, target: Target, endpoint: Endpoint, timeout_s: float) -> list[str]:
-    """Pass the credentials in a file in memory that curl inherits, because all users can see a command line."""
+    """Pass the credentials in a file without a name that curl inherits, because all users can see a command line."""
     authorization = "" if operation.has_login else _authorization(operation, target, endpoint, timeout_s)
     if not authorization:
         return []
-    descriptor = os.memfd_create("authorization", flags=0)
+    descriptor = _nameless_file()
     os.write(descriptor, os.fsencode(f"Authorization: {authorization}\n"))
     return ["--header", f"@/dev/fd/{descriptor}"]  # curl 7.68 would apply a --config to the first operation
+
+
+def _nameless_file() -> int:
+    """A descriptor that curl inherits. Python lacks ``memfd_create`` if it was built for an old glibc, as by conda."""
+    if hasattr(os, "memfd_create"):
+        return os.memfd_create("authorization", flags=0)
+    with tempfile.TemporaryFile() as file:
+        descriptor = os.dup(file.fileno())
+    os.set_inheritable(descriptor, True)
+    return descriptor
 
 
 def _authorization(operation: Operation, target: Target, endpoint: Endpoint, timeout_s: float) -> str:

@@ -7,7 +7,7 @@ from functools import lru_cache
 from typing import Any, Final
 
 from twistedkv.protocols.grpc.heads import PlainRequest
-from twistedkv.protocols.http import UNBUFFERED, Answer, Fields, error_text
+from twistedkv.protocols.http import UNBUFFERED, Answer, Fields, error_text, is_refusal
 from twistedkv.protocols.http1.bodies import BODILESS
 from twistedkv.protocols.http2.frames import ErrorCode, StreamError
 from twistedkv.protocols.http2.hpack import encode_block
@@ -117,10 +117,10 @@ class PlainStream(Stream):
         if self._over:
             return
         if answer.parts and self._connection.has_too_much_unread:  # it was built after the request was admitted
-            answer = error_text(503, "too many unread answers")
+            answer = self._route.dropped or error_text(503, "too many unread answers")
         status, fields, body, measured, parts = answer
         size = sum(map(len, parts)) if parts else len(body)
-        if status >= 400:
+        if self._size and is_refusal(status):
             self._connection.count_refused(self._size)
         length = b"%d" % size if measured and status not in BODILESS else b""  # RFC 9110 §8.6
         block = self._opening(status, fields, length)

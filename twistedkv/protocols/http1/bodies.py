@@ -147,10 +147,10 @@ def parse_response(block: bytes) -> ResponseHead:
         field = FIELD.fullmatch(line)
         if field is None:
             raise InvalidDataError("malformed response header")
-        name = field[1].lower()
-        if name in ("content-length", "transfer-encoding") and fields.get(name, field[2]) != field[2]:
+        name, value = field[1].lower(), field[2].strip(" \t")
+        if name in ("content-length", "transfer-encoding") and fields.get(name, value) != value:
             raise InvalidDataError("response with conflicting lengths")
-        fields[name] = field[2]
+        fields[name] = value
     status = int(status_line[2])
     close = status_line[1] == "0" or fields.get("connection", "").lower() == "close"
     coding, length = fields.get("transfer-encoding"), fields.get("content-length")

@@ -17,7 +17,8 @@ HEAD_END: Final = b"\r\n\r\n"
 
 _REQUEST_LINE: Final = re.compile(r"([!#$%&'*+\-.^_`|~0-9A-Za-z]+) ([!-~\x80-\xff]+) HTTP/1\.([01])")
 _LINE_BEGINNING: Final = re.compile(r"[!#$%&'*+\-.^_`|~0-9A-Za-z]+(?: [ -~\x80-\xff]*)?")
-FIELD: Final = re.compile(r"([!#$%&'*+\-.^_`|~0-9A-Za-z]+):[ \t]*([^\x00\r\n]*?)[ \t]*")
+# The value still has the spaces around it. A pattern that left them out would take seconds for a long run of spaces.
+FIELD: Final = re.compile(r"([!#$%&'*+\-.^_`|~0-9A-Za-z]+):([^\x00\r\n]*)")
 LENGTH: Final = re.compile(r"[0-9]{1,18}", re.ASCII)
 _ABSOLUTE: Final = re.compile(r"https?://([^/?]*)", re.IGNORECASE)
 
@@ -53,7 +54,7 @@ def _parse_fields(block: bytes, is_http10: bool) -> RequestHead:
         field = FIELD.fullmatch(line)
         if field is None:
             raise Refusal(400, "400 Bad Request: invalid header name" if ":" in line else "400 Bad Request")
-        name, value = field[1].lower(), field[2]
+        name, value = field[1].lower(), field[2].strip(" \t")
         fields.append((name, value))
         values.setdefault(name, []).append(value)
     hosts = values.get("host", [""] if is_http10 else [])

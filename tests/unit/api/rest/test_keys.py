@@ -5,6 +5,7 @@ from __future__ import annotations
 from datetime import UTC, datetime
 from urllib.parse import quote
 
+from tests.support.cputime import cpu_seconds
 from tests.support.membercase import started
 from tests.support.rest import RestCase
 from tests.support.services import ME
@@ -131,6 +132,11 @@ class ConditionTests(RestCase):
         self.assert_problem(lost, 412, "precondition-failed")
         self.assertEqual((won.status, lost.etag), (200, won.etag))
 
+    def test_large_value_that_loses(self) -> None:
+        """It is answered at once, and keeps its connection."""
+        lost = self.put("/kv/a", bytes(100_000), "If-Match: *")
+        self.assertEqual((lost.status, lost.headers.get("connection")), (412, None))
+
     def test_reads(self) -> None:
         """Conditions apply only to a key that exists."""
         self.put("/kv/a", b"1")
@@ -158,9 +164,20 @@ class RefusalTests(RestCase):
                 self.assert_problem(response, 400, "invalid-request")
         for header in ('If-Match: "1', 'If-Match: "1" "2"', f"If-Match: {'1,' * 40}", "Content-Range: bytes 0-0/2"):
             self.assert_problem(self.put("/kv/a", b"1", header), 400, "invalid-request")
-        self.assert_problem(self.get("/kv/a?rev=1&at=1s"), 422, "contradictory")
+        for query in ("rev=1&at=1s", "rev=1&wait=1", "wait=1&at=1s"):
+            self.assert_problem(self.get(f"/kv/a?{query}"), 422, "contradictory")
         self.assert_problem(self.put("/kv/a", b"1", "Content-Encoding: gzip"), 415, "unsupported-encoding")
         self.assertEqual(self.member.store.revision, 2)
+
+    def test_long_runs(self) -> None:
+        """No pattern takes a time that grows with the square of its input."""
+        run = 15_000
+        fields = (f'{name}: ,{" " * run}"' for name in ("If-Match", "Accept", "Authorization", "Origin"))
+        for target, *headers in (
+            *(("/kv/a", each) for each in fields),
+            *((f"/kv/a?{n}={'1' * run}.x",) for n in ("wait", "at")),
+        ):
+            self.assertLess(cpu_seconds(self.get, target, *headers), 0.3, (target[:12], str(headers)[:12]))
 
     def test_methods(self) -> None:
         """The refusal and OPTIONS name the methods of the path."""

@@ -99,7 +99,6 @@ class Poll:
     connection: Connection
     subject: Subject
     known: list[KeyValue]
-    has_tag: bool
     end_s: float
 
 
@@ -635,12 +634,11 @@ class Run:
         if self.chance(0.2):
             self.put()
             self.check()
-        has_tag = subject.is_directory or bool(known) or self.chance(0.5)
-        target, headers = self.target(subject, wait=f"{wait_s}s"), [f"If-None-Match: {tag}"] if has_tag else []
+        target, headers = self.target(subject, wait=f"{wait_s}s"), [f"If-None-Match: {tag}"]
         with self.overtaken(0.8 if self.pairs(subject) == known else 0):
             for _ in range(self.random.choice([1, 1, 3])):
                 connection = self.begin("GET", target, *headers)
-                self.polls.append(Poll(connection, subject, known, has_tag, self.now_s + wait_s))
+                self.polls.append(Poll(connection, subject, known, self.now_s + wait_s))
 
     def leave_poll(self) -> None:
         if self.polls:
@@ -657,7 +655,7 @@ class Run:
         self.equal(self.pairs(subject, revision) != poll.known, has_changed)
         self.seen["poll woken" if has_changed else "poll timed out"] += 1
         if not has_changed:
-            self.equal(response.status, 304 if poll.has_tag else 404)
+            self.equal(response.status, 304)
         elif subject.is_directory:
             self.check_tag(subject, response)
             self.check_page(self.listing_of(subject, revision), response)

@@ -102,6 +102,17 @@ class PollTests(RestCase):
         self.assertEqual(self.member.applier.executor.counts.ranges, reads + 1)
         self.assert_nothing_waits()
 
+    def test_few_read_at_a_time(self) -> None:
+        """Otherwise one answer of a slow quorum would let thousands go on in one turn."""
+        self.patch(polls, "_MAX_READS", 2)
+        self.start(started(ME), started(0xB), started(0xC))
+        waiting = [self.poll(f"/kv/{number}", wait="200ms") for number in range(5)]
+        self.member.peers.silent = True
+        self.pass_time(0.4)
+        self.assertEqual(self.member.member.requests.reads.count, 2)
+        self.member.confirm()
+        self.assertEqual([each.response().status for each in waiting], [304] * 5)
+
     def test_limit(self) -> None:
         """A client that disconnects frees its place."""
         waiting = self.poll("/kv/a")

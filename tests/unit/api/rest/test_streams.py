@@ -115,8 +115,9 @@ class StreamTests(RestCase):
         self.member.lose_leader()
         self.pass_time(3.1)
         resumed = self.get("/kv/", STREAM, "Last-Event-ID: 1")
-        for last in (stream.events()[-1], *parse_events(resumed.body)):
-            self.assertEqual((last.id, last.name, last.data["status"]), ("", "problem", 503))
+        ends = (stream.events()[-1], *parse_events(resumed.body))
+        expected = [("", "problem", 503), ("1", "problem", 503)]
+        self.assertEqual([(each.id, each.name, each.data["status"]) for each in ends], expected)
         self.assertEqual((stream.has_ended, resumed.status), (True, 200))
         self.assert_problem(self.get("/kv/", STREAM), 503, "unavailable")
 
@@ -125,5 +126,8 @@ class StreamTests(RestCase):
         self.assert_problem(self.get("/kv/?wait=1", STREAM), 400, "invalid-request")
         self.assert_problem(self.get("/kv/?rev=9", STREAM), 409, "future-revision")
         self.assertEqual(self.http("HEAD", "/kv/", STREAM).headers["content-type"], "text/event-stream")
-        self.assertEqual(self.get("/kv/", f"{STREAM};q=0, */*").headers["content-type"], "application/json")
+        for others in (";q=0, */*", ",text/plain", "; q=0.5, application/json"):
+            self.assertEqual(self.get("/kv/", f"{STREAM}{others}").headers["content-type"], "application/json")
+        head = self.http("HEAD", "/kv/", "Accept: */*, text/plain;q=0.9, Text/Event-Stream")
+        self.assertEqual(head.headers["content-type"], "text/event-stream")
         self.assertEqual(self.member.hub.streams, 0)

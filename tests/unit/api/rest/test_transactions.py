@@ -61,6 +61,16 @@ class TransactionTests(RestCase):
         results = self.txn(then=[{"op": "get", "key": "a"}] * 4).json["results"]
         self.assertEqual([len(each["value"]) for each in results], [700_000] * 4)
 
+    def test_unread_results_count(self) -> None:
+        """The limits of reads know the JSON that a client does not read, also of a transaction that writes."""
+        self.put("/kv/a", bytes(500_000))
+        body = json.dumps({"then": [{"op": "put", "key": "b", "value": ""}, *[{"op": "get", "key": "a"}] * 3]})
+        for connection in (self.connect(), self.connect()):
+            connection.begin("POST", "/txn", body=body.encode())
+            connection.protocol.pauseProducing()
+            self.pass_time(0.5)
+        self.assertGreater(self.member.member.requests.read_memory.large.held_bytes, 3 * 6 * 500_000)
+
     def test_files_as_people_save_them(self) -> None:
         text = '{\r\n"then": [{"op": "put", "key": "a", "value": "ä"}]\r\n}\r\n'
         for encoding in ("utf-8", "utf-8-sig", "utf-16"):

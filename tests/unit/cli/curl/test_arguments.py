@@ -53,10 +53,15 @@ class ArgumentTests(SynchronousTestCase):
         (operation,) = _parse("/txn --url /health --url=/v3/kv/range -- '/kv/?rev=3&start=a%2Fb'")
         self.assertEqual(operation.paths, ["/txn", "/health", "/v3/kv/range", "/kv/?rev=3&start=a%2Fb"])
 
+    def test_dot_segments(self) -> None:
+        """They name the same key or directory in a form that curl cannot clean."""
+        (operation,) = _parse("/kv/a/../b?rev=1 /kv/a/./ /kv/a.b/..c /v2/keys/../a")
+        self.assertEqual(operation.paths, ["/kv/a%2F%2E%2E%2Fb?rev=1", "/kv/a%2F%2E/", "/kv/a.b/..c", "/v2/keys/../a"])
+
     def test_escapes(self) -> None:
         """Only what cannot be in a URL is escaped."""
-        (operation,) = parse_operations(["/kv//../{a}[1] #ä\n\udcff%25+?x=y z"], _OPTIONS)
-        self.assertEqual(operation.paths, ["/kv//../{a}[1]%20%23%C3%A4%0A%FF%25+?x=y%20z"])
+        (operation,) = parse_operations(["/kv//{a}[1] #ä\n\udcff%25+?x=y z"], _OPTIONS)
+        self.assertEqual(operation.paths, ["/kv//{a}[1]%20%23%C3%A4%0A%FF%25+?x=y%20z"])
 
     def test_next(self) -> None:
         """Each operation has its own words, and its own login."""

@@ -11,12 +11,13 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from math import ceil
-from typing import Final, NamedTuple, Protocol
+from typing import Final, Protocol
 
+from twisted.internet.defer import DeferredSemaphore
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.python.failure import Failure
 
-from twistedkv.api.rest.exchange import Exchange
+from twistedkv.api.rest.exchange import Exchange, Reading
 from twistedkv.api.rest.problems import Kind, Problem
 from twistedkv.api.rest.requests import Request
 from twistedkv.errors import StoppedError
@@ -26,19 +27,13 @@ from twistedkv.server.watch.hub import Observation, WatchHub
 from twistedkv.slices import Steps, in_slices
 from twistedkv.turns import Slicer
 
-MAX_POLL_BYTES: Final = 256 << 20  # of all waiting polls of a member; enough for about 85,000
+MAX_POLL_BYTES: Final = 256 << 20  # of all waiting polls of a member; enough for about 75,000
 
 _POLL_BYTES: Final = 3000  # approximate memory of a poll with a watch and a request head of its own, without its key
-_KEY_COPIES: Final = 3
+_COPIES: Final = 3  # of its key and its header fields
+_MAX_READS: Final = 500  # of woken polls at a time; one answer of the leader lets all of them go on in the same turn
 _TICKS_PER_S: Final = 20  # polls that end in the same tick share a timer
 _ITEMS_PER_POLL: Final = 10  # of a slice, to answer it
-
-
-class Reading(NamedTuple):
-    """A state that was read."""
-
-    tag: str
-    answer: Answer
 
 
 class Resource(Protocol):
@@ -100,6 +95,7 @@ class Polls:
         self._groups: dict[Request, _Group] = {}  # those whose watch has not fired
         self._deadlines: dict[int, _Deadline] = {}  # by tick; together they have all waiting polls
         self._ended_tick = 0  # the last one whose timer has fired
+        self._turns = DeferredSemaphore(_MAX_READS)
         self._auth_changes = 0
         self._leaderless: IDelayedCall | None = None
         self._stopped = False
@@ -107,7 +103,7 @@ class Polls:
     async def answer(self, exchange: Exchange, resource: Resource, request: Request) -> Answer | None:
         """The response to a read with ``wait``; None if it will be sent later."""
         last_tick = ceil((self.clock.seconds() + request.wait_s) * _TICKS_PER_S)
-        return await self._read(_Poll(exchange, resource, request, last_tick), others=())
+        return await self._read(_Poll(exchange, resource, request, last_tick))
 
     def auth_changed(self) -> None:
         """Users or roles have changed, so each poll has to read again with its own permissions."""
@@ -133,42 +129,56 @@ class Polls:
 
     # --- reading -----------------------------------------------------------------------------------
 
-    async def _read(self, poll: _Poll, others: Sequence[_Poll]) -> Answer | None:
-        """Read for a poll until it has its response or can wait. ``others`` are equal, and get the first reading."""
+    async def _read(self, poll: _Poll) -> Answer | None:
+        """Read for a poll until it has its response or can wait."""
         while True:
-            poll.auth_changes = self._auth_changes
-            reading = None
-            try:
-                reading = await poll.resource.read(poll.exchange, poll.request)
-            finally:
-                if others:
-                    self._run(self._share(reading, others))
-                    others = ()
+            reading = await self._read_once(poll)
             if self._is_answered(poll, reading):
                 return reading.answer
             if self._wait(poll, reading):
                 return None
 
+    async def _read_once(self, poll: _Poll) -> Reading:
+        poll.auth_changes = self._auth_changes
+        return await poll.resource.read(poll.exchange, poll.request)
+
+    def _read_in_turn(self, poll: _Poll, others: Sequence[_Poll]) -> Steps[None]:
+        """Begin to read for a poll that was woken. ``others`` are equal, and get its reading."""
+        yield self._turns.acquire()
+        poll.exchange.run(self._read_for_all(poll, others))
+
+    async def _read_for_all(self, poll: _Poll, others: Sequence[_Poll]) -> Answer | None:
+        reading = None
+        try:
+            reading = await self._read_once(poll)
+        finally:
+            self._turns.release()
+            if others:
+                self._run(self._share(reading, others))
+        if self._is_answered(poll, reading):
+            return reading.answer
+        return None if self._wait(poll, reading) else await self._read(poll)
+
     def _share(self, reading: Reading | None, polls: Sequence[_Poll]) -> Steps[None]:
         """Give polls the reading of an equal one. Each reads for itself if there is none, or if it cannot use it."""
         for some in in_slices(polls, max(self.slicer.size.items // _ITEMS_PER_POLL, 1)):
             for poll in some:
-                self._use(poll, reading if poll.auth_changes == self._auth_changes else None)
+                if not (poll.exchange.is_over or (reading is not None and self._use(poll, reading))):
+                    yield from self._read_in_turn(poll, others=())
             yield
 
-    def _use(self, poll: _Poll, reading: Reading | None) -> None:
-        exchange = poll.exchange
-        if exchange.is_over:
-            return
-        if reading is not None and self._is_answered(poll, reading):
-            exchange.respond(reading.answer)
-        else:
-            exchange.run(self._wait_or_read(poll, reading))
-
-    async def _wait_or_read(self, poll: _Poll, reading: Reading | None) -> Answer | None:
-        if reading is not None and self._wait(poll, reading):
-            return None
-        return await self._read(poll, others=())
+    def _use(self, poll: _Poll, reading: Reading) -> bool:
+        """Answer a poll with another one's reading, or let it wait again. Returns False if it has to read."""
+        if poll.auth_changes != self._auth_changes:
+            return False
+        if self._is_answered(poll, reading):
+            poll.exchange.respond(reading.answer)
+            return True
+        try:
+            return self._wait(poll, reading)
+        except (Problem, StoppedError) as error:
+            poll.exchange.respond(poll.exchange.explain(error).answer())
+            return True
 
     def _is_answered(self, poll: _Poll, reading: Reading) -> bool:
         return poll.last_tick <= self._ended_tick or not poll.request.conditions.is_unchanged(reading.tag)
@@ -188,9 +198,9 @@ class Polls:
             raise StoppedError
         if poll.auth_changes != self._auth_changes or poll.resource.current_tag(request) != reading.tag:
             return False
-        if self.waiting_bytes + _size_of(request) > MAX_POLL_BYTES:
+        if self.waiting_bytes + _size_of(poll) > MAX_POLL_BYTES:
             raise Problem(Kind.TOO_MANY_REQUESTS, "This member has too many long polls. Ask another member.")
-        self.waiting_bytes += _size_of(request)
+        self.waiting_bytes += _size_of(poll)
         group = self._groups.get(request)
         if group is None:
             observation = self.hub.observe(*request.keys, 0, partial(self._changed, request))
@@ -208,7 +218,7 @@ class Polls:
         if group is None:
             return
         poll.exchange.on_cancel = None
-        self.waiting_bytes -= _size_of(poll.request)
+        self.waiting_bytes -= _size_of(poll)
         del group.polls[poll]
         if not group.polls and not group.observation.closed:
             self._groups.pop(poll.request).observation.cancel()
@@ -256,8 +266,7 @@ class Polls:
                     by_request.setdefault(poll.request, []).append(poll)
             yield
             for first, *others in by_request.values():
-                first.exchange.run(self._read(first, others))
-                yield
+                yield from self._read_in_turn(first, others)
 
     def _run(self, steps: Steps[None]) -> None:
         self.slicer.run(steps).addErrback(self._failed)
@@ -267,5 +276,5 @@ class Polls:
             self.log_failure(failure.value, "a long poll")
 
 
-def _size_of(request: Request) -> int:
-    return _POLL_BYTES + _KEY_COPIES * (len(request.name) + len(request.start))
+def _size_of(poll: _Poll) -> int:
+    return _POLL_BYTES + _COPIES * (len(poll.request.name) + len(poll.request.start) + poll.exchange.headers.size_bytes)

@@ -14,7 +14,7 @@ from twisted.python.failure import Failure
 from twistedkv.api.rest.exchange import Exchange
 from twistedkv.api.rest.past import Past
 from twistedkv.api.rest.problems import Kind, Problem
-from twistedkv.api.rest.requests import Request
+from twistedkv.api.rest.requests import Headers, Request
 from twistedkv.api.rest.watching import events
 from twistedkv.api.rest.watching.events import Cursor, Encoded, Position
 from twistedkv.errors import Code, FutureRevisionError, KVError, RPCError, error_of
@@ -60,7 +60,7 @@ class Streams:
             if position is None:
                 position = Position(await self.past.revision(exchange, request) or self.store.revision)
         except KVError as error:
-            return refusal(exchange.explain(error), is_resumed=bool(event_id))
+            return refusal(exchange.explain(error), exchange.headers)
         if only_head:
             return Answer(200, _FIELDS, b"", measured=False)
         if position.revision > self.store.revision:
@@ -99,14 +99,15 @@ class Streams:
         waiting.fire(result)
 
 
-def refusal(problem: Problem, *, is_resumed: bool) -> Answer:
+def refusal(problem: Problem, headers: Headers) -> Answer:
     """The response to a stream that cannot begin.
 
     A browser gives up a stream for good at any status but 200. So a client that resumes is told by an event that it
-    should try again, as it must during each restart and election.
+    should try again, as it must during each restart and election. That event repeats the client's ID, because by the
+    standard, a client forgets it at the first event of a new connection.
     """
-    if is_resumed and problem.kind.passes:
-        return Answer(200, _FIELDS, events.failed(problem))
+    if headers.wants_stream and headers.last_event_id and problem.kind.passes:
+        return Answer(200, _FIELDS, Position.parse(headers.last_event_id).line + events.failed(problem))
     return problem.answer()
 
 
@@ -174,7 +175,7 @@ class _Stream(Call):
             self._end(for_client(error).code, events.failed(problem))
         else:
             self._close(for_client(error).code)
-            self._exchange.respond(refusal(problem, is_resumed=bool(self._exchange.headers.last_event_id)))
+            self._exchange.respond(refusal(problem, self._exchange.headers))
 
     def abandon(self) -> None:
         self._exchange.cancel()
