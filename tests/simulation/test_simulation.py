@@ -31,6 +31,7 @@ class SimulationTests(SeedsCase):
         """The same is true where the features meet. Nobody reads after a revocation, and restores are exact."""
         worlds = self.simulate(range(5, 7), size=3, **ALL_FEATURES)
         happened = sum((world.counts for world in worlds), Counter())
+        happened["guest reads"] += happened["guest reads by HTTP"]
         self.assertEqual([what for what in ("invite", "guest reads", "shut out", "restore") if not happened[what]], [])
 
     def test_http_api(self) -> None:

@@ -204,9 +204,11 @@ class World:
             machine.graveyard.clear()
         self._buried = True
         del self.cast
+        self.unanswered.clear()
         self.clock.forget()
         with MonkeyPatcher((sys, "unraisablehook", lambda _: None)):  # coroutines that wait in a `finally`
             gc.collect(0)  # the collector was off during the run, so all its objects are in the youngest generation
+            gc.collect(1)  # a `finally` may have failed a Deferred, which would otherwise be logged in a later test
 
     def wait_for(self, coroutine: Coroutine[Any, Any, None]) -> None:
         """Let time pass until the coroutine has ended."""
