@@ -12,6 +12,7 @@ import time
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack, closing
 from dataclasses import dataclass
+from functools import partial
 from itertools import product
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -70,10 +71,11 @@ def measure(row: Row, polls: int, *, is_secure: bool, idle_s: float) -> Cost:
         member = TwistedkvProcess(directory / "member", tls, V2_OPTIONS[TwistedkvProcess])
         stack.callback(member.kill9)
         member.start()
-        loop = Loop((member.host, member.http_port), tls.client_context("http/1.1") if tls else None)
-        stack.enter_context(closing(loop))
+        connect = partial(Loop, (member.host, member.http_port), tls.client_context("http/1.1") if tls else None)
+        loop = stack.enter_context(closing(connect()))
         keys = [key_of(0 if row.has_one_key else number) for number in range(polls)]
-        _write(loop, row, member.address, sorted(set(keys)))
+        with closing(connect()) as writing:  # these connections would be idle until the member closes them
+            _write(writing, row, member.address, sorted(set(keys)))
         _turn_for(loop, _SETTLE_S)
 
         before_bytes = memory_bytes(member.pid)
