@@ -1,4 +1,7 @@
-"""Checks a cluster for problems. Each check yields findings."""
+"""Checks a cluster for problems. Each check yields findings.
+
+A finding of the level OK claims only what was seen: it names the members if some could not be checked.
+"""
 
 from __future__ import annotations
 
@@ -7,7 +10,9 @@ from datetime import timedelta
 from typing import Final
 
 from twistedkv.admin.ages import age_text
-from twistedkv.admin.facts import ClusterFacts, Finding, Level, MemberFacts, count_votes
+from twistedkv.admin.encryption import check_keys
+from twistedkv.admin.facts import CERTIFICATE_ENDS, ClusterFacts, Finding, Level, MemberFacts, count_votes, names_of
+from twistedkv.admin.links import as_peers_see, check_links
 from twistedkv.admin.probe import STANDBY_WAITS
 from twistedkv.admin.stuck import check_stuck
 from twistedkv.client.transport.endpoints import LOOPBACK_HOSTS
@@ -60,7 +65,7 @@ def _check_members(facts: ClusterFacts) -> Iterator[Finding]:
             advice = "Add the URL of the process that serves to --endpoints, and to --advertise-client-urls"
             yield Finding(Level.PROBLEM, f"only a standby of {each.name} responds", advice)
         elif not each.is_up and not waits_for_v2(each.member_id, statuses):
-            advice = _advice_to_start(each, can_change_members=up >= quorum)
+            advice = as_peers_see(each, facts) + _advice_to_start(each, can_change_members=up >= quorum)
             yield Finding(Level.PROBLEM, f"{each.name} does not respond: {each.error}", advice)
     if up < quorum:
         text = f"no quorum: only {up} of {voters} voting members respond, so writes are impossible"
@@ -81,7 +86,7 @@ def _check_members(facts: ClusterFacts) -> Iterator[Finding]:
         survived = (voters - 1) // 2
         text = f"{voters} voting members survive {_failure_count(survived)}, just like {voters - 1}"
         yield Finding(Level.WARNING, text, f"Add a member to survive {_failure_count(survived + 1)}")
-    else:
+    elif up == voters:
         yield Finding(Level.OK, f"all {voters} voting members respond")
 
 
@@ -102,6 +107,8 @@ def _check_learners(facts: ClusterFacts) -> Iterator[Finding]:
         elif not each.is_up:
             advice = f"The other members do not need it. Start it, or run {remove}"
             yield Finding(Level.WARNING, f"the replica {name} does not respond: {each.error}", advice)
+        elif each.is_stuck or each.write_error:
+            continue  # see check_stuck
         elif each.status is not None and each.status.leader:
             yield Finding(Level.OK, f"{name} is a replica, which serves all requests and does not vote")
         elif each.status is not None and has_leader:
@@ -160,7 +167,9 @@ def _check_leader(facts: ClusterFacts) -> Iterator[Finding]:
         leader = leaders.pop()
         is_stuck = any(each.member_id == leader and each.is_stuck for each in facts.members)
         if not is_stuck:
-            yield Finding(Level.OK, f"{names.get(leader, 'an unknown member')} is the leader")
+            has_confirmed = any(each.member_id == leader for each, _ in views)
+            source = "" if has_confirmed else ", according to the other members"
+            yield Finding(Level.OK, f"{names.get(leader, 'an unknown member')} is the leader{source}")
         elif quorum > 1:
             advice = "It hands over by itself as soon as another member can take over"
             yield Finding(Level.WARNING, f"{names[leader]} is the leader, although it is stuck", advice)
@@ -194,7 +203,12 @@ def _check_versions(facts: ClusterFacts) -> Iterator[Finding]:
             advice = "Finish replacing the members: see docs/from-etcd.md"
         yield Finding(Level.WARNING, f"the members run different releases: {listed}", advice)
     elif releases:
-        yield Finding(Level.OK, f"all members run {next(iter(releases.values()))}")
+        release = next(iter(releases.values()))
+        known = [each for each, _ in _with_status(facts) if each.probe is not None]  # a status has only etcd's version
+        if len(known) == len(facts.members):
+            yield Finding(Level.OK, f"all members run {release}")
+        elif known:
+            yield Finding(Level.OK, f"the release is {release}{_only_on(known, facts)}")
 
 
 def _check_v2(facts: ClusterFacts) -> Iterator[Finding]:
@@ -234,10 +248,13 @@ def _revision(facts: ClusterFacts) -> int:
 
 def _check_space(facts: ClusterFacts) -> Iterator[Finding]:
     highest = 0.0
+    measured = []
     for each, status in _with_status(facts):
         quota = status.dbSizeQuota or each.metrics.get("etcd_server_quota_backend_bytes", 0)
         share = status.dbSize / quota if quota > 0 else 0.0
         highest = max(highest, share)
+        if quota > 0:
+            measured.append(each)
         if share >= _FULL:
             text = f"{each.name} uses {share:.0%} of its quota of {size_text(int(quota))}"
             advice = f"Run compaction {_revision(facts)} and defrag --cluster, or increase --quota-backend-bytes"
@@ -246,19 +263,25 @@ def _check_space(facts: ClusterFacts) -> Iterator[Finding]:
         if wasted > _WASTED_BYTES and wasted > _WASTED * status.dbSize:
             text = f"{size_text(wasted)} of the {size_text(status.dbSize)} in the database of {each.name} are unused"
             yield Finding(Level.WARNING, text, "Run defrag on one member at a time")
-    if highest < _FULL:
-        yield Finding(Level.OK, f"at most {highest:.0%} of the quota is used")
+    if measured and highest < _FULL:
+        yield Finding(Level.OK, f"at most {highest:.0%} of the quota is used{_only_on(measured, facts)}")
 
 
 def _check_clocks(facts: ClusterFacts) -> Iterator[Finding]:
-    probes = [(each.name, each.probe) for each in facts.members if each.probe is not None]
-    skewed = [(name, probe.skew_s) for name, probe in probes if abs(probe.skew_s) >= _MIN_SKEW_S]
-    for name, skew_s in skewed:
-        side = "ahead of" if skew_s > 0 else "behind"
-        text = f"the clock of {name} is {abs(skew_s):.0f} s {side} the clock of this machine"
-        yield Finding(Level.WARNING, text, "Synchronize both with NTP, for example with chrony")
-    if probes and not skewed:
-        yield Finding(Level.OK, "the clocks are synchronized")
+    measured = []
+    is_skewed = False
+    for each in facts.members:
+        skew_s = each.probe.skew_s if each.probe is not None else None
+        if skew_s is None:
+            continue
+        measured.append(each)
+        if abs(skew_s) >= _MIN_SKEW_S:
+            is_skewed = True
+            side = "ahead of" if skew_s > 0 else "behind"
+            text = f"the clock of {each.name} is {abs(skew_s):.0f} s {side} the clock of this machine"
+            yield Finding(Level.WARNING, text, "Synchronize both with NTP, for example with chrony")
+    if measured and not is_skewed:
+        yield Finding(Level.OK, f"the clocks are synchronized{_only_on(measured, facts)}")
 
 
 def _check_certificates(facts: ClusterFacts) -> Iterator[Finding]:
@@ -271,7 +294,9 @@ def _check_certificates(facts: ClusterFacts) -> Iterator[Finding]:
             yield Finding(Level.WARNING, f"{name} expires in {left.days} days", advice)
     soonest = min(facts.certificates.values(), default=None)
     if soonest is not None and soonest - facts.now >= _EXPIRES_SOON:
-        yield Finding(Level.OK, f"all certificates are valid until {soonest:%Y-%m-%d}")
+        unseen = names_of(each for each in facts.members if _has_unseen_certificates(each))
+        exception = f", except perhaps some of {unseen}, which could not be read" if unseen else ""
+        yield Finding(Level.OK, f"all certificates are valid until {soonest:%Y-%m-%d}{exception}")
     plain = [
         each.name
         for each, _ in _with_status(facts)
@@ -280,6 +305,12 @@ def _check_certificates(facts: ClusterFacts) -> Iterator[Finding]:
     if plain:
         text = f"{', '.join(plain)} accepts connections without TLS, so others on the network can read all keys"
         yield Finding(Level.WARNING, text, "Create certificates for the members: see certs --help")
+
+
+def _has_unseen_certificates(member: MemberFacts) -> bool:
+    """Only twistedkv reports the certificates that a client does not get to see."""
+    has_tls = any(url.secure for url in member.endpoints) or any(url.startswith("https") for url in member.peer_urls)
+    return has_tls and not member.metrics.samples(CERTIFICATE_ENDS)
 
 
 def _check_disks(facts: ClusterFacts) -> Iterator[Finding]:
@@ -297,11 +328,8 @@ def _check_disks(facts: ClusterFacts) -> Iterator[Finding]:
         ("log syncs", "etcd_disk_wal_fsync_duration_seconds", _MAX_SYNC_S),
         ("database commits", "etcd_disk_backend_commit_duration_seconds", _MAX_COMMIT_S),
     ):
-        took_s = {
-            each.name: each.metrics.quantile_s(name, 0.99) or 0.0
-            for each, _ in _with_status(facts)
-            if each.metrics.get(f"{name}_count", 0) >= _MIN_WRITES
-        }
+        measured = [each for each, _ in _with_status(facts) if each.metrics.get(f"{name}_count", 0) >= _MIN_WRITES]
+        took_s = {each.name: each.metrics.quantile_s(name, 0.99) or 0.0 for each in measured}
         slow = [f"{member} up to {each_s * 1000:.0f} ms" for member, each_s in took_s.items() if each_s > limit_s]
         if slow:
             is_slow = True
@@ -309,7 +337,8 @@ def _check_disks(facts: ClusterFacts) -> Iterator[Finding]:
             advice = "Give each member a fast SSD of its own, and check what else uses its disk and CPU"
             yield Finding(Level.WARNING, text, advice)
         elif took_s and not is_slow:
-            yield Finding(Level.OK, f"{operation} take at most {max(took_s.values()) * 1000:.0f} ms")
+            text = f"99 % of the {operation} take at most {max(took_s.values()) * 1000:.0f} ms"
+            yield Finding(Level.OK, text + _only_on(measured, facts))
 
 
 def _check_load(facts: ClusterFacts) -> Iterator[Finding]:
@@ -346,6 +375,11 @@ def _check_backups(facts: ClusterFacts) -> Iterator[Finding]:
         yield Finding(Level.OK, f"the newest automatic backup is {age_text(max(min(ages_s), 0))} old")
 
 
+def _only_on(checked: Sequence[MemberFacts], facts: ClusterFacts) -> str:
+    """The end of a finding that names the members which it is about; empty if those are all."""
+    return "" if len(checked) == len(facts.members) else f" on {names_of(checked)}"
+
+
 def _with_status(facts: ClusterFacts) -> list[tuple[MemberFacts, pb.StatusResponse]]:
     return [(each, each.status) for each in facts.members if each.status is not None]
 
@@ -355,6 +389,7 @@ _CHECKS: Final[tuple[Callable[[ClusterFacts], Iterator[Finding]], ...]] = (
     _check_learners,
     _check_standbys,
     _check_leader,
+    check_links,
     _check_versions,
     _check_v2,
     _check_alarms,
@@ -362,6 +397,7 @@ _CHECKS: Final[tuple[Callable[[ClusterFacts], Iterator[Finding]], ...]] = (
     _check_space,
     _check_clocks,
     _check_certificates,
+    check_keys,
     _check_disks,
     _check_load,
     _check_backups,

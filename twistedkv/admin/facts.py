@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from enum import Enum
@@ -20,9 +21,13 @@ from twistedkv.client.transport.retry import SERVER_FAILED
 from twistedkv.config.joining import is_replica
 from twistedkv.errors import APPLY_WAITS, LOG_FAILS, Code, KVError
 from twistedkv.pb import rpc_pb2 as pb
+from twistedkv.pb.diagnosis_pb2 import InspectRequest, InspectResponse
 from twistedkv.protocols.tls.contexts import TLSConfig
 
 CERTIFICATE_ENDS: Final = "twistedkv_certificate_expiration_timestamp_seconds"
+NO_DIAGNOSIS: Final = "etcd and earlier releases of twistedkv cannot do that"
+
+_INSPECT_S: Final = 15.0  # a member waits up to 5 s for each of two responses from another one
 
 # How a member fails a write that it cannot commit or apply. Other errors concern the user or the request.
 _WRITE_FAILED: Final = (Code.DEADLINE_EXCEEDED, Code.UNAVAILABLE, Code.RESOURCE_EXHAUSTED)
@@ -63,6 +68,8 @@ class MemberFacts:
         probe_error: why there are no metrics.
         has_started: false if it has been added, but never started.
         write_error: why a request through the log has failed at this member; empty if none has.
+        inspection: its tests of its links, and its keys; None if it was not asked, or has not answered.
+        inspection_error: why it has not answered.
     """
 
     name: str
@@ -77,6 +84,8 @@ class MemberFacts:
     probe_error: str = ""
     has_started: bool = True
     write_error: str = ""
+    inspection: InspectResponse | None = None
+    inspection_error: str = ""
 
     @property
     def is_replica(self) -> bool:
@@ -97,6 +106,16 @@ class MemberFacts:
     def is_stuck(self) -> bool:
         """Whether it reports that it cannot write its log or cannot apply changes."""
         return bool(self.reason_for(LOG_FAILS) or self.reason_for(APPLY_WAITS))
+
+    @property
+    def was_inspected(self) -> bool:
+        """Whether it was asked to test its links, which all members with a status are."""
+        return self.inspection is not None or bool(self.inspection_error)
+
+    @property
+    def lacks_diagnosis(self) -> bool:
+        """Whether its program cannot test its links."""
+        return self.inspection_error == NO_DIAGNOSIS
 
     def reason_for(self, failure: str) -> str:
         """The reason that its status gives for the error that begins with ``failure``; empty if it has none."""
@@ -133,6 +152,11 @@ class ClusterFacts:
     has_v2_keys: bool = False
     standbys: Mapping[Endpoint, str] = field(default_factory=dict)  # what each is doing
     unreachable: Mapping[Endpoint, str] = field(default_factory=dict)  # the user's other endpoints that fail, and why
+
+
+def names_of(members: Iterable[MemberFacts]) -> str:
+    """Their names with commas between them, each only once."""
+    return ", ".join({each.member_id: each.name for each in members}.values())
 
 
 def count_votes(members: Sequence[MemberFacts]) -> tuple[int, int, int]:
@@ -173,6 +197,7 @@ async def collect_facts(channel: Channel, timeout_s: float | None = None) -> Clu
         cluster = await get_cluster_status(channel, timeout_s)
         members = await _probe_members(channel, cluster)
         members = [replace(each, write_error=writes.errors.get(each.member_id, "")) for each in members]
+    members = await _inspect(channel, members)
     errors = cluster.errors
     states, _ = await ask_all(channel, errors, lambda server: standby_state(server, errors[server.endpoints[0]]))
     standbys = {endpoint: state for endpoint, state in states if state}
@@ -186,6 +211,21 @@ async def collect_facts(channel: Channel, timeout_s: float | None = None) -> Clu
     return ClusterFacts(
         datetime.now(UTC), members, writes.alarms, certificates, standbys=standbys, unreachable=unreachable
     )
+
+
+async def _inspect(channel: Channel, members: Sequence[MemberFacts]) -> list[MemberFacts]:
+    """Have each member with a status test its links, and tell its keys."""
+    ids = {each.endpoints[0]: each.member_id for each in members if each.status is not None}
+    answers, errors = await ask_all(
+        channel, ids, lambda server: server.unary(methods.INSPECT, InspectRequest(), _INSPECT_S), patient=False
+    )
+    found = {ids[url]: response for url, response in answers if response.header.member_id == ids[url]}
+    reasons = {ids[url]: "another member responds at its client URL" for url, _ in answers if ids[url] not in found}
+    reasons |= {ids[url]: NO_DIAGNOSIS if error.code is Code.UNIMPLEMENTED else error.text for url, error in errors}
+    return [
+        replace(each, inspection=found.get(each.member_id), inspection_error=reasons.get(each.member_id, ""))
+        for each in members
+    ]
 
 
 @dataclass(frozen=True, slots=True)
@@ -243,6 +283,12 @@ def _expiry_times(members: Sequence[MemberFacts], tls: TLSConfig) -> dict[str, d
         for each in members
         if each.probe is not None and each.probe.certificate is not None
     }
+    for each in members:  # these include the certificates for peers, and the CAs
+        for sample in each.metrics.samples(CERTIFICATE_ENDS):
+            with suppress(ValueError, OverflowError, OSError):  # not a time
+                end = datetime.fromtimestamp(sample.value, UTC)
+                if end != ends.get(f"the certificate of {each.name}"):
+                    ends[f"{sample.labels.get('file', 'a certificate')} on {each.name}"] = end
     for file in filter(None, (tls.cert_file, tls.trusted_ca_file)):
         for certificate in x509.load_pem_x509_certificates(Path(file).read_bytes()):
             ends[file] = min(certificate.not_valid_after_utc, ends.get(file, certificate.not_valid_after_utc))

@@ -78,7 +78,7 @@ class Probe:
     """The response to a request for metrics."""
 
     metrics: Metrics
-    skew_s: float = 0.0  # minimum difference of the server's clock to ours; 0 if they may be equal
+    skew_s: float | None = 0.0  # see skew_s()
     certificate: bytes | None = None  # in DER; None without TLS
 
 
@@ -124,12 +124,15 @@ async def standby_state(server: Channel, error: KVError) -> str:
     return STANDBY_WAITS  # with --listen-client-http-urls, this port only has gRPC
 
 
-def skew_s(date: str | None, sent: datetime, received: datetime) -> float:
-    """The minimum difference of a server's clock to ours, from its ``Date`` header; positive if it is ahead."""
+def skew_s(date: str | None, sent: datetime, received: datetime) -> float | None:
+    """The minimum difference of a server's clock to ours, from its ``Date`` header; None without a valid one.
+
+    It is positive if the server is ahead, and 0 if the clocks may be equal.
+    """
     try:
         theirs = parsedate_to_datetime(date or "")  # rounded down to a second
     except ValueError:
-        return 0.0
+        return None
     if theirs > received:
         return (theirs - received).total_seconds()
     return min(0.0, (theirs + _SECOND - sent).total_seconds())

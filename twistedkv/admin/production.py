@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Sequence
+from dataclasses import replace
 from typing import Final
 
-from twistedkv.admin.facts import ClusterFacts, Finding, Level, MemberFacts, count_votes
+from twistedkv.admin.facts import ClusterFacts, Finding, Level, MemberFacts, count_votes, names_of
 from twistedkv.admin.probe import STANDBY_WAITS
 from twistedkv.client.transport.endpoints import LOOPBACK_HOSTS, Endpoint
 
@@ -24,15 +25,22 @@ def examine_production(facts: ClusterFacts, *, has_users: bool | None) -> list[F
     if not known:
         text = "no member returns its metrics, so backups, compaction, encryption and certificates were not checked"
         return [Finding(Level.WARNING, text, "Run this again when they do"), _users(has_users), _redundancy(facts)]
+    unknown = names_of(each for each in facts.members if each.probe is None)
+
+    def limited(finding: Finding) -> Finding:
+        """The finding, without a claim about the members that were not checked."""
+        is_partial = unknown and finding.level is Level.OK
+        return replace(finding, text=f"{finding.text} (not checked on {unknown})") if is_partial else finding
+
     findings = [
-        _backups(known),
-        _compaction(known, facts.now.timestamp()),
+        limited(_backups(known)),
+        limited(_compaction(known, facts.now.timestamp())),
         _users(has_users),
-        _encryption(known),
+        limited(_encryption(known)),
         _redundancy(facts),
-        _certificates(known),
+        limited(_certificates(known)),
     ]
-    if unknown := _names(each for each in facts.members if each.probe is None):
+    if unknown:
         text = f"backups, compaction, encryption and certificates were not checked on {unknown}, for lack of metrics"
         findings.append(Finding(Level.WARNING, text, "Run this again when all members return them"))
     return findings
@@ -50,7 +58,7 @@ def _backups(members: Sequence[MemberFacts]) -> Finding:
 def _compaction(members: Sequence[MemberFacts], now_s: float) -> Finding:
     missing = _without([each for each in members if not each.is_learner], "twistedkv_auto_compaction_retention")
     if not missing:
-        return Finding(Level.OK, "the history is compacted automatically")
+        return Finding(Level.OK, "automatic compaction is on")
     last_s = max(each.metrics.get("etcd_debugging_mvcc_db_compaction_last", 0) for each in members)
     if now_s - last_s < _COMPACTED_LATELY_S:
         text = f"the history was compacted within the last day, but not by an option of {missing}"
@@ -72,9 +80,11 @@ def _users(has_users: bool | None) -> Finding:
 
 def _encryption(members: Sequence[MemberFacts]) -> Finding:
     if missing := _without(members, "twistedkv_encryption_enabled"):
-        advice = "Run `openssl rand -base64 32 > FILE`, and restart each with --encryption-key-file=FILE"
+        is_new = missing == names_of(members)
+        key = "Run `openssl rand -base64 32 > FILE` only once" if is_new else "Take the file with the cluster's key"
+        advice = f"{key}, copy that same file to all members, and restart them with --encryption-key-file=FILE"
         return Finding(Level.PROBLEM, f"the data is not encrypted on {missing}", f"{advice}: see docs/encryption.md")
-    if pending := _names(each for each in members if each.metrics.get("twistedkv_encryption_pending", 0)):
+    if pending := names_of(each for each in members if each.metrics.get("twistedkv_encryption_pending", 0)):
         text = f"some data does not have the newest key yet on {pending}"
         return Finding(Level.WARNING, text, "Keep the former keys until this warning is gone")
     return Finding(Level.OK, "the data is encrypted")
@@ -106,22 +116,18 @@ def _peer_hosts(member: MemberFacts) -> set[str]:
 
 
 def _certificates(members: Sequence[MemberFacts]) -> Finding:
-    if plain := _names(each for each in members if not each.endpoints[0].secure):
+    if plain := names_of(each for each in members if not each.endpoints[0].secure):
         advice = "Restart each with https:// URLs, for which it makes its own certificates: see docs/certificates.md"
         return Finding(Level.PROBLEM, f"clients connect without TLS to {plain}", advice)
-    if keyless := _names(each for each in members if each.metrics.get(_RENEWAL, None) == 0):
+    if keyless := names_of(each for each in members if each.metrics.get(_RENEWAL, None) == 0):
         text = f"the certificates of {keyless} are not renewed, for lack of the CA's key"
         return Finding(Level.PROBLEM, text, "Run certs adopt DIRECTORY, with the directory that has ca.key")
     if foreign := _without(members, _RENEWAL):
         text = f"twistedkv does not renew the certificates of {foreign}"
         return Finding(Level.WARNING, text, "Make sure that something else does: see docs/certificates.md")
-    return Finding(Level.OK, "the members renew their certificates")
+    return Finding(Level.OK, "the members have the CA's key, to renew their certificates")
 
 
 def _without(members: Iterable[MemberFacts], metric: str) -> str:
     """The names of the members at which this metric is 0 or missing."""
-    return _names(each for each in members if not each.metrics.get(metric, 0))
-
-
-def _names(members: Iterable[MemberFacts]) -> str:
-    return ", ".join(each.name for each in members)
+    return names_of(each for each in members if not each.metrics.get(metric, 0))

@@ -21,7 +21,7 @@ from twisted.internet.interfaces import IDelayedCall
 from twistedkv.api.access import AccessControl
 from twistedkv.api.opencalls import OpenCalls
 from twistedkv.errors import Code, NoLeaderError, NotForLearnerError, RPCError
-from twistedkv.pb.methods import LEASE_KEEP_ALIVE, RANGE, SNAPSHOT, STATUS, Kind
+from twistedkv.pb.methods import INSPECT, LEASE_KEEP_ALIVE, RANGE, SNAPSHOT, STATUS, Kind
 from twistedkv.pb.rpc_pb2 import RangeRequest
 from twistedkv.protocols.rpc import Call, Check, Handler, MethodTable, ServerMethod
 from twistedkv.protocols.status import LogFailure
@@ -30,7 +30,7 @@ from twistedkv.server.member import Member
 LEADERLESS_TIMEOUTS: Final = 3  # election timeouts; etcd api/v3rpc/interceptor.go, maxNoLeaderCnt
 
 _EARLIER_CLIENTS: Final = ("3.4", "3.5")  # try another server only after the code UNAVAILABLE
-_FOR_LEARNERS: Final = (STATUS.path, SNAPSHOT.path)
+_FOR_LEARNERS: Final = (STATUS.path, SNAPSHOT.path, INSPECT.path)
 
 
 @dataclass(eq=False)
@@ -138,7 +138,7 @@ class Interceptor:
 
 
 def _check_for_learner(call: Call) -> None:
-    """Check that a learner may answer ``call``: only Status, Snapshot and serializable Range requests.
+    """Check that a learner may answer ``call``: only Status, Snapshot, Inspect and serializable Range requests.
 
     Raises:
         NotForLearnerError, RPCError: it is another request.

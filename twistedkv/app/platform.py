@@ -12,6 +12,7 @@ import socket
 from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
 from random import Random, SystemRandom
+from threading import Event
 from time import monotonic
 from time import time as wall_time  # noqa: TID251 - all parts of a member get the wall clock from here
 from typing import TYPE_CHECKING, Final, TypeVar
@@ -34,6 +35,7 @@ from twistedkv.turns import Slicer
 
 if TYPE_CHECKING:
     from twistedkv.pb.certificates_pb2 import Invitation, RedeemRequest, RedeemResponse
+    from twistedkv.pb.diagnosis_pb2 import Rehearsal
     from twistedkv.protocols.peer.peers import Peers
     from twistedkv.protocols.peer.receiver import PeerObserver, Receiver
     from twistedkv.protocols.tls.layer import ClientContext, ServerContext
@@ -41,6 +43,7 @@ if TYPE_CHECKING:
     from twistedkv.server.backup.place import Place
     from twistedkv.server.bootstrap.founding import Founding
     from twistedkv.server.builder import MemberStorage
+    from twistedkv.server.diagnosis.rehearsals import Job
     from twistedkv.server.member import Member
     from twistedkv.server.parts import Host
 
@@ -103,6 +106,12 @@ class Platform:
         from twistedkv.server.backup.archive import place_at
 
         return place_at(config.backup_dir)
+
+    def run_trial(self, job: Job, interrupted: Event) -> Rehearsal:
+        """Restore the backups in another process; see :func:`twistedkv.server.diagnosis.trial.run_trial`. Blocks."""
+        from twistedkv.server.diagnosis.trial import run_trial
+
+        return run_trial(job, interrupted)
 
     # --- network -------------------------------------------------------------------------------------
 

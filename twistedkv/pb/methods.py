@@ -15,6 +15,7 @@ from google.protobuf.message import DecodeError, Message
 
 from twistedkv.errors import Code, RPCError
 from twistedkv.pb import certificates_pb2 as pki
+from twistedkv.pb import diagnosis_pb2 as diagnosis
 from twistedkv.pb import history_pb2 as history
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb import v3election_pb2 as election
@@ -200,6 +201,8 @@ RESIGN = _once("Election/Resign", election.ResignRequest, election.ResignRespons
 # Only ours.
 TIMES = _retried("History/Times", history.TimesRequest, history.TimesResponse, IDENTITY, "history/times")
 AUTHORS = _retried("History/Authors", history.AuthorsRequest, history.AuthorsResponse, KEYS, "history/authors")
+INSPECT = _retried("Diagnosis/Inspect", diagnosis.InspectRequest, diagnosis.InspectResponse, IDENTITY)
+REHEARSE = _retried("Diagnosis/Rehearse", diagnosis.RehearseRequest, diagnosis.RehearseResponse, ADMIN)
 
 # Only ours. The service also checks the caller's certificate.
 INVITE = _once("Certificates/Invite", pki.InviteRequest, pki.InviteResponse, ADMIN)

@@ -11,6 +11,7 @@ from tests.simulation.actors.actor import Actor
 from tests.simulation.actors.administrator import Administrator
 from tests.simulation.actors.certificates import AuthorityChanger, redeem
 from tests.simulation.actors.clients import END_KEY, FIRST_KEY, SimulatedClient
+from tests.simulation.actors.doctor import Doctor
 from tests.simulation.actors.guests import Browser, Doorkeeper, Guest
 from tests.simulation.actors.http.clients import HTTPClient
 from tests.simulation.actors.http.following import Poller, Streamer
@@ -59,7 +60,7 @@ class Cast:
         if plan.encryption:
             self._start(Repeater(world, 10.0, _change_the_key), Repeater(world, 1.0, check_secrecy))
         if plan.backups:
-            self._start(Repeater(world, 6.0, check_restore))
+            self._start(Repeater(world, 6.0, check_restore), Doctor(world))
         self._start(Repeater(world, 0.25, _measure_buffers))
 
     def start_administrators(self) -> None:

@@ -97,6 +97,10 @@ class SimulatedNetwork:
         """Whether messages in this direction are lost."""
         return (source, target) in self._cut
 
+    def cut_since_s(self, source: int, target: int) -> float:
+        """Since when messages in this direction are lost; infinite if they are not."""
+        return self._cut.get((source, target), float("inf"))
+
     def active_since(self, me: int, other: int) -> float | None:
         """The time since which two members are connected; None if they are not."""
         ports = self._ports
@@ -293,6 +297,10 @@ class SimulatedTransport:
         if member_id not in self._peers:
             return fail(LookupError(f"{member_id:x} is no peer of ours"))
         return Question(self._network, self, member_id, (method, path, body), timeout_s).reply
+
+    def ask_anew(self, member_id: int, url: str, path: str) -> Deferred[Reply]:
+        """See :class:`~twistedkv.protocols.peer.interfaces.Transport`."""
+        return self.ask(member_id, "GET", path)
 
 
 def _pair(one: int, other: int) -> tuple[int, int]:

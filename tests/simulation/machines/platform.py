@@ -19,11 +19,16 @@ from tests.simulation.machines.workers import SimulatedWorker
 from twistedkv.app.platform import Platform
 from twistedkv.config.options import Config
 from twistedkv.raft.config import RaftConfig
+from twistedkv.server.backup.archive import Archive
 from twistedkv.server.bootstrap.founding import Founding
 from twistedkv.server.builder import MemberStorage, build_member
+from twistedkv.server.diagnosis.rehearsals import Job
+from twistedkv.server.diagnosis.trial import restore_newest
 from twistedkv.server.member import Member
 from twistedkv.slices import SliceSize
+from twistedkv.storage.encryption.sources import read_keyring
 from twistedkv.storage.keyring import Keyring
+from twistedkv.storage.memory import MemoryBackend
 from twistedkv.storage.wal.directory import WALDirectory
 from twistedkv.storage.wal.files import DamagedEndError, Recovered, WALDamagedError
 from twistedkv.turns import Slicer
@@ -103,6 +108,10 @@ class SimulatedPlatform(Platform):
 
     def backup_place(self, config: Config) -> SimulatedBucket:
         return SimulatedBucket(self._world.bucket, self.random, lambda: self._machine.condition.bucket)
+
+    def run_trial(self, job: Job, interrupted: object) -> Any:
+        archive = Archive(self.backup_place(self._machine.config), read_keyring(job.key_file, job.key_command))
+        return restore_newest(archive, job.series, MemoryBackend())
 
     # --- network -------------------------------------------------------------------------------------
 

@@ -26,6 +26,6 @@ class MetricsTests(SynchronousTestCase):
 
 class ClockTests(SynchronousTestCase):
     def test_invalid_date(self) -> None:
-        """A missing or invalid date shows no difference."""
+        """A missing or invalid date says nothing about the clock."""
         now = datetime(2026, 1, 2, tzinfo=UTC)
-        self.assertEqual([skew_s(date, now, now) for date in (None, "now")], [0, 0])
+        self.assertEqual([skew_s(date, now, now) for date in (None, "now")], [None, None])

@@ -11,6 +11,7 @@ from twistedkv.api.services.cluster import ClusterService
 from twistedkv.api.services.coordination.election import election_methods
 from twistedkv.api.services.coordination.innercalls import KeyServices
 from twistedkv.api.services.coordination.lock import lock_methods
+from twistedkv.api.services.diagnosis import DiagnosisService
 from twistedkv.api.services.health import health_methods
 from twistedkv.api.services.history import AuthorsService, FindAuthors, HistoryService
 from twistedkv.api.services.kv import KVService
@@ -25,6 +26,8 @@ from twistedkv.api.services.watch import WatchService
 from twistedkv.protocols.rpc import Call, MethodTable, ServerMethod
 from twistedkv.server.auth.passwords import Passwords
 from twistedkv.server.auth.tokens import Tokens
+from twistedkv.server.diagnosis.links import LinkTester
+from twistedkv.server.diagnosis.rehearsals import Rehearsals
 from twistedkv.server.lease.forward import LeaseForward
 from twistedkv.server.lease.keys import LeaseKeys
 from twistedkv.server.lease.primary import PrimaryLessor
@@ -99,6 +102,7 @@ def all_methods(
     tokens: Tokens,
     certificates: Iterable[ServerMethod],
     find_authors: FindAuthors | None = None,
+    rehearsals: Rehearsals | None = None,
 ) -> MethodTable:
     """All methods that a member serves. Those for ``certificates`` work on its files, so the caller creates them."""
     applier, database, requests = member.state.applier, member.state.database, member.requests
@@ -132,6 +136,13 @@ def all_methods(
         reader=reader,
         find=find_authors,
     )
+    diagnosis = DiagnosisService(
+        headers=headers,
+        links=LinkTester(member.cluster),
+        peer_urls=[str(url) for url in member.config.initial_advertise_peer_urls],
+        keyring=database.keyring,
+        rehearsals=rehearsals,
+    )
     methods = [
         *key_methods(member, access.identify, max_txn_ops, on_denied),
         *range_stream.methods(),
@@ -140,6 +151,7 @@ def all_methods(
         *auth.methods(),
         *history.methods(),
         *authors.methods(),
+        *diagnosis.methods(),
         *certificates,
         *health_methods(is_serving=lambda: not member.watchdog.is_stuck, observe=member.reactions.observe_leader),
     ]

@@ -17,7 +17,8 @@ from twistedkv.privatefiles import OTHERS, keep_private, make_directory
 LOCK_NAME = "lock"
 CONTENT = frozenset({LOCK_NAME, "fixtures", "incoming", "pki", "wal", "wal.new"})  # created by a member
 DATABASE_NAME = "twistedkv.db"
-FAMILIES = (DATABASE_NAME, "twistd.log")  # prefixes, because SQLite adds further files and logs are rotated
+# Prefixes, because SQLite adds further files and logs are rotated.
+FAMILIES = (DATABASE_NAME, "twistd.log", "twistedkv.rehearsal")
 
 _ETCD: Final = "an etcd member"
 

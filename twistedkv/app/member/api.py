@@ -27,6 +27,7 @@ from twistedkv.app.platform import Platform
 from twistedkv.protocols.rpc import CallObserver, ServerMethod
 from twistedkv.server.auth.passwords import Passwords, patient_threads
 from twistedkv.server.auth.tokens import Tokens
+from twistedkv.server.diagnosis.rehearsals import Rehearsals
 from twistedkv.server.member import Member
 from twistedkv.server.membership.reconfiguration import Reconfiguration
 
@@ -56,6 +57,7 @@ class ClientPortsService(Service):
         audit: Audit | None,
         find_authors: FindAuthors | None,
         certificates: list[ServerMethod],
+        rehearsals: Rehearsals | None,
     ) -> None:
         config, reactor = member.config, platform.reactor
         self.ports = ports
@@ -84,6 +86,7 @@ class ClientPortsService(Service):
             tokens=tokens,
             certificates=certificates,
             find_authors=find_authors,
+            rehearsals=rehearsals,
         )
         self._observer: CallObserver = audit or member.metrics
         self._rest = RestAPI(

@@ -42,6 +42,7 @@ from twistedkv.protocols.tls.layer import ClientContext, ServerContext
 from twistedkv.server.auth.tokens import Tokens, open_tokens
 from twistedkv.server.backup.automatic import AutoBackup
 from twistedkv.server.backup.shipping import Shipper
+from twistedkv.server.diagnosis.rehearsals import Rehearsals
 from twistedkv.server.member import Member
 from twistedkv.server.membership.reconfiguration import Reconfiguration
 from twistedkv.server.metrics.metrics import Metrics
@@ -254,6 +255,7 @@ class _Assembly:
         )
         self._add_data_task("encryption", encryption)
         self._add_data_task("shipping", shipping)  # before the ports, so that it stops after the last write
+        rehearsals = self._add_rehearsals() if config.backup_dir else None
         clients = ClientPortsService(
             member,
             platform,
@@ -264,6 +266,7 @@ class _Assembly:
             audit=audit,
             find_authors=find_authors,
             certificates=self._managed.methods,
+            rehearsals=rehearsals,
         )
         tree.add("client-ports", clients)
         tree.add("leadership", LeadershipService(member))  # after the ports, which serve clients during a transfer
@@ -302,6 +305,18 @@ class _Assembly:
         self._tree.add("audit-log", audit_log)
         audit = Audit(self._metrics, self._member.state.applier, audit_log.write, wall_s)
         return audit, partial(audit_log.find_authors, created_s=recorded_since_s(config.data_dir) or wall_s())
+
+    def _add_rehearsals(self) -> Rehearsals:
+        rehearsals = Rehearsals(
+            config=self._config,
+            applier=self._member.state.applier,
+            quota=self._member.requests.quota,
+            clock=self._reactor,
+            worker=self._platform.new_worker("rehearsals"),
+            run_trial=self._platform.run_trial,
+        )
+        self._tree.add("rehearsals", rehearsals)
+        return rehearsals
 
     def _add_data_task(self, name: str, task: KeyChanger | Shipper | AutoBackup | None) -> None:
         """Add a task and its metrics, unless the options have turned it off."""

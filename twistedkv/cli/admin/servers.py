@@ -38,6 +38,9 @@ async def selected_endpoints(channel: Channel) -> Sequence[Endpoint]:
         return channel.endpoints
     with as_command_error(KVError, text="failed to fetch endpoints from etcd cluster member list: {}"):
         response = await channel.unary(methods.MEMBER_LIST, pb.MemberListRequest(linearizable=True))
+    for member in response.members:
+        if not member.clientURLs:  # otherwise, the success of the others would pass for that of the whole cluster
+            click.echo(f"Skipping member {member.ID:x}, which has not started yet", err=True)
     return [Endpoint.parse(url) for member in response.members for url in member.clientURLs]
 
 

@@ -14,6 +14,7 @@ import click
 from twistedkv.admin.facts import Finding, Level, collect_facts
 from twistedkv.admin.hashes import compare_data
 from twistedkv.admin.production import examine_production
+from twistedkv.admin.restores import PATIENCE_S, rehearse_restores
 from twistedkv.cli.command import Command
 from twistedkv.cli.diagnosis.health import examine_with_health, may_health_explain, survey
 from twistedkv.cli.output import show
@@ -36,11 +37,13 @@ async def doctor(channel: Channel, production: bool = False) -> int:
     """Check the cluster for problems and suggest fixes.
 
     Checks members, standbys, leader, versions, alarms, quota, clocks, certificates, disk latency and automatic backups,
-    whether each member can commit a request, and whether all members have the same data. The exit status is 1 if there
-    is a problem, and 0 if there are only warnings.
+    whether each member can commit a request and reach each other member, and whether all members have the same data and
+    the same encryption key. A member restores the newest backup as a test, for which doctor waits up to 30 seconds. The
+    exit status is 1 if there is a problem, and 0 if there are only warnings.
 
     With --production, it is also a problem if one of these is missing: automatic backups, compaction, users,
-    encryption, a third member or a standby, and certificates that are renewed.
+    encryption, a third member or a standby, and certificates that are renewed. The test of the backup is always a
+    new one, and doctor waits for its end.
     """
     findings = await diagnose(channel, production=production)
     show(None, _finding_lines(findings), [each.fields for each in findings])
@@ -74,6 +77,7 @@ async def _check_all(channel: Channel, production: bool) -> list[Finding]:
     if endpoint is not None:
         facts = replace(facts, has_v2_keys=await has_v2_keys(channel, endpoint))
     findings = [*await examine_with_health(channel, facts), *await compare_data(channel, facts.members)]
+    findings += await rehearse_restores(channel, facts.members, patience_s=0 if production else PATIENCE_S)
     if production:
         findings += examine_production(facts, has_users=await _has_users(channel))
     return findings

@@ -7,9 +7,10 @@ from dataclasses import replace
 from typing import Any, Final
 
 from twistedkv.admin.checks import examine
-from twistedkv.admin.facts import ask_members, collect_facts
+from twistedkv.admin.facts import Finding, Level, ask_members, collect_facts
 from twistedkv.admin.hashes import compare_data
 from twistedkv.admin.membership.changes import add, promote, remove, transfer_leadership
+from twistedkv.admin.restores import PATIENCE_S, rehearse_restores
 from twistedkv.admin.servers import get_cluster_status, get_status
 from twistedkv.client import methods
 from twistedkv.client.transport.endpoints import Endpoint
@@ -46,7 +47,7 @@ async def describe_rights(session: Session, parameters: Mapping[str, Any]) -> ob
 
 
 async def check_cluster(session: Session, parameters: Mapping[str, Any]) -> object:
-    """What ``doctor`` finds, except by :func:`compare_members`."""
+    """What ``doctor`` finds, except by :func:`compare_members` and :func:`rehearse_restore`."""
     facts = await collect_facts(session.channel, TIMEOUT_S)
     found = await has_v2_keys(session, {})
     return [each.fields for each in examine(replace(facts, has_v2_keys=bool(found)))]
@@ -56,6 +57,13 @@ async def compare_members(session: Session, parameters: Mapping[str, Any]) -> ob
     """Whether all members have the same data. Each has to read all of it."""
     members = await ask_members(session.channel, TIMEOUT_S)
     return [each.fields for each in await compare_data(session.channel, members)]
+
+
+async def rehearse_restore(session: Session, parameters: Mapping[str, Any]) -> object:
+    """Whether the newest backup can be restored. A member has to restore it."""
+    members = await ask_members(session.channel, TIMEOUT_S)
+    findings = await rehearse_restores(session.channel, members, PATIENCE_S)
+    return [each.fields for each in findings or [Finding(Level.WARNING, "no member reports automatic backups")]]
 
 
 async def add_member(session: Session, parameters: Mapping[str, Any]) -> object:

@@ -82,6 +82,7 @@ ACTIONS: Final[Mapping[str, Action]] = {
     "leases-left": coordination.read_times_left,
     "level": levels.open_level,
     "move-leader": cluster.move_leader,
+    "rehearse-restore": cluster.rehearse_restore,
     "promote-member": cluster.promote_member,
     "queues": coordination.read_queues,
     "remove-member": cluster.remove_member,

@@ -273,6 +273,18 @@ class ConnectionPool:
 
         return connection.ask(request, timeout_s).addBoth(over)
 
+    def ask_anew(self, url: Url, request: Callable[[Url], bytes]) -> Deferred[Reply]:
+        """Like :meth:`ask`, on a connection to ``url`` that is opened for this request, and closed after it."""
+        connection = PersistentConnection(self._dialler, UrlPicker([url]))
+        self.busy.add(connection)
+
+        def over(result: Any) -> Any:
+            self.busy.discard(connection)
+            connection.close()
+            return result
+
+        return connection.ask(request).addBoth(over)
+
     def close(self) -> None:
         """Close all connections; requests in progress fail."""
         for connection in (*self._idle, *self.busy):

@@ -79,3 +79,6 @@ class Transport(Protocol):
 
         Fails after the timeout, if there is no such peer, or if a member of another cluster answers.
         """
+
+    def ask_anew(self, member_id: int, url: str, path: str) -> Deferred[Reply]:
+        """Send a GET request to one URL of a member, on a new connection. Fails like :meth:`ask`."""

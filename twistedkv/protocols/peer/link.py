@@ -112,6 +112,10 @@ class PeerLink:
             return fail(ConnectionError(f"there are already {MAX_REQUESTS} requests to {self._member_id:x}"))
         return self._pool.ask(request, timeout_s)
 
+    def ask_anew(self, url: Url, request: Callable[[Url], bytes]) -> Deferred[Reply]:
+        """Send a request on a connection of its own; see :meth:`Peers.ask_anew`."""
+        return self._pool.ask_anew(url, request)
+
     def attach(self, version: Version, kind: StreamKind, transport: Any) -> None:
         """Send messages over ``transport``. Closes an earlier stream of the same kind, which the peer has given up."""
         self._version = version

@@ -208,6 +208,13 @@ class Peers:
         request = partial(self._context.identity.plain_request, method, path, body, fields)
         return link.ask(request, timeout_s).addCallback(self._of_our_cluster)
 
+    def ask_anew(self, member_id: int, url: str, path: str) -> Deferred[Reply]:
+        link = self.links.get(member_id)
+        if link is None:
+            return fail(LookupError(f"{member_id:x} is not a peer"))
+        request = partial(self._context.identity.plain_request, "GET", path, b"", ())
+        return link.ask_anew(parse_url(url), request).addCallback(self._of_our_cluster)
+
     def _of_our_cluster(self, reply: Reply) -> Reply:
         """``reply``, unless it names another cluster. Older members do not name one in every answer."""
         if self._context.identity.is_stranger(reply.fields):

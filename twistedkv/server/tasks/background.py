@@ -16,6 +16,7 @@ from twistedkv.server.backup.automatic import AutoBackup
 from twistedkv.server.backup.changes import options_of
 from twistedkv.server.backup.place import Place
 from twistedkv.server.backup.shipping import Shipper
+from twistedkv.server.diagnosis.links import MEMBER_ID_PATH, answer_member_id
 from twistedkv.server.lease.peerapi import LeaseSite
 from twistedkv.server.lease.primary import PrimaryLessor
 from twistedkv.server.member import Member
@@ -223,4 +224,5 @@ def peer_site(member: Member, reconfiguration: Reconfiguration) -> PeerSite:
     site.add("POST", LEASES_PATH, leases.renew)
     site.add("POST", LEASES_INTERNAL_PATH, leases.time_to_live)
     site.add("GET", HASHKV_PATH, partial(answer_hash, own_hash=partial(hash_at, member), cluster_id=cluster_id))
+    site.add("GET", MEMBER_ID_PATH, partial(answer_member_id, member_id=member.cluster.member_id))
     return site

@@ -11,7 +11,7 @@ const UNKNOWN = { found: /** @type {server.Finding[]} */ ([]), error: "", busy: 
 
 /**
  * A check on the server: its latest findings, `run`, which repeats it, and `forget`. It ends when the view is left.
- * @param {"check-cluster" | "compare-members"} action
+ * @param {"check-cluster" | "compare-members" | "rehearse-restore"} action
  */
 function useCheck(action) {
   const [state, setState] = useState(UNKNOWN);
@@ -34,23 +34,25 @@ function useCheck(action) {
 /**
  * @param {object} options
  * @param {string} options.cause when it changes, the cluster is checked again
- * @param {boolean} options.canCompare whether the user may compare the members' data
+ * @param {boolean} options.canCompare whether the user may compare the members' data, and test the backups
  */
 export function Findings({ cause, canCompare }) {
   const checks = useCheck("check-cluster");
   const comparison = useCheck("compare-members");
+  const restore = useCheck("rehearse-restore");
   useEffect(() => void checks.run(), [cause]);
   const checkAgain = () => {
     comparison.forget(); // the data may have been repaired
+    restore.forget();
     checks.run();
   };
-  const found = [...checks.found, ...comparison.found];
+  const found = [...checks.found, ...comparison.found, ...restore.found];
   found.sort((one, other) => ORDER.indexOf(one.level) - ORDER.indexOf(other.level));
   return html`<section aria-labelledby="findings-title">
     <h2 id="findings-title">${icon("search")}Findings</h2>
     ${found.some((each) => each.advice) && html`<p class="muted">Run the commands below with <code>tkv</code>.</p>`}
-    ${[checks, comparison].map(({ error }) => error && html`<p class="error" role="alert">${error}</p>`)}
-    <ul class="findings" aria-busy=${checks.busy || comparison.busy}>
+    ${[checks, comparison, restore].map(({ error }) => error && html`<p class="error" role="alert">${error}</p>`)}
+    <ul class="findings" aria-busy=${checks.busy || comparison.busy || restore.busy}>
       ${found.map(
         (each) => html`<li class=${each.level}>
           <span class="level">${LABELS[each.level]}</span>
@@ -65,6 +67,7 @@ export function Findings({ cause, canCompare }) {
       ${
         canCompare &&
         html`
+          <button disabled=${restore.busy} onClick=${restore.run}>${restore.busy ? "Restoring…" : "Test the backup"}</button>
           <button disabled=${comparison.busy} onClick=${comparison.run}>Compare the members' data</button>
           <span class="muted">${comparison.busy ? "Comparing…" : "Each member reads all its data to compare it."}</span>
         `

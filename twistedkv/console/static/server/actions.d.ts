@@ -11,6 +11,7 @@ declare namespace server {
     authors: [{ key: string; revisions: string[] }, Record<string, string>];
     "check-cluster": [Empty, Finding[]];
     "compare-members": [Empty, Finding[]];
+    "rehearse-restore": [Empty, Finding[]];
     "has-v2-keys": [Empty, boolean];
     health: [Empty, { health: Health; members: string[] }];
     holding: [{ name: string; revision: string }, Start];

@@ -1,0 +1,151 @@
+"""When a member rehearses a restore, and what the rehearsal finds in real backups."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from twisted.internet.defer import CancelledError, Deferred
+
+from tests.support.encryption import NEW, OLD, keyring
+from tests.support.station import HeldWorker
+from tests.support.wires import WiredCase
+from tests.unit.server.backup.support import MemoryPlace, tasks_of
+from twistedkv.errors import StoppedError
+from twistedkv.pb.diagnosis_pb2 import Rehearsal
+from twistedkv.server.backup.archive import Archive
+from twistedkv.server.backup.names import Backup, Piece
+from twistedkv.server.diagnosis.rehearsals import DIRECTORY_NAME, HANGS_S, RECENT_S, Rehearsals
+from twistedkv.server.diagnosis.trial import restore_newest
+from twistedkv.state.cluster.levels import level_entry
+from twistedkv.storage.memory import MemoryBackend
+
+_SERIES = "00112233aabbccdd"
+
+
+class RehearsalCase(WiredCase):
+    def setUp(self):
+        super().setUp()
+        self.clock.advance(1_699_999_200)
+        (self.only,) = self.cluster(1, backup_dir="s3://backups", heartbeat_interval="5000", election_timeout="50000")
+        self.done(self.leader().propose(level_entry(2, _SERIES)))
+
+
+class SchedulingTests(RehearsalCase):
+    def setUp(self):
+        super().setUp()
+        member = self.only.member
+        self.leftover = member.config.data_dir / DIRECTORY_NAME
+        (self.leftover / "of a power cut").mkdir(parents=True)
+        self.thread = HeldWorker()
+        self.trials = []
+        self.service = Rehearsals(
+            config=member.config,
+            applier=member.state.applier,
+            quota=member.requests.quota,
+            clock=self.clock,
+            worker=self.thread,
+            run_trial=self.run_trial,
+        )
+        self.service.startService()
+        self.thread.held = True
+
+    def tearDown(self):
+        self.service.stopService()
+        super().tearDown()
+
+    def run_trial(self, job, interrupted):
+        self.trials.append(job)
+        return Rehearsal(outcome=Rehearsal.RESTORED, revision=len(self.trials))
+
+    def ask(self, patience_s):
+        return Deferred.fromCoroutine(self.service.result(patience_s))
+
+    def finished(self, patience_s, after_s=0):
+        """The response to a call for which a trial ends after this time."""
+        call = self.ask(patience_s)
+        self.run_for(after_s)
+        self.thread.step()
+        return self.successResultOf(call)
+
+    def test_leftovers(self):
+        """A start deletes the files of an earlier rehearsal."""
+        self.assertFalse(Path(self.leftover).exists())
+
+    def test_one_at_a_time(self):
+        """Callers share a rehearsal of the cluster's own series, which goes on if one of them leaves."""
+        first, second = self.ask(30), self.ask(0)
+        first.cancel()
+        self.failureResultOf(first, CancelledError)
+        self.thread.release()
+        self.assertEqual(self.successResultOf(second).last.revision, 1)
+        self.assertEqual([each.series for each in self.trials], [_SERIES])
+
+    def test_a_quick_one_is_repeated(self):
+        """A backup may have been damaged since."""
+        responses = [self.finished(30, after_s=5) for _ in range(2)]
+        self.assertEqual([(each.last.revision, each.age_seconds) for each in responses], [(1, 0), (2, 0)])
+
+    def test_a_slow_one_is_remembered(self):
+        """A caller that does not wait for it gets its result later, with the age. One that waits gets a new result."""
+        early = self.finished(30, after_s=100)
+        self.assertEqual((early.is_running, early.HasField("last")), (True, False))
+        self.run_for(60)
+        later = self.successResultOf(self.ask(30))
+        self.assertEqual((later.last.revision, later.age_seconds, later.is_running), (1, 60, False))
+        self.assertEqual(self.finished(0, after_s=100).last.revision, 2)
+        self.run_for(RECENT_S)
+        old = self.finished(30, after_s=30)
+        self.assertEqual((old.last.revision, old.age_seconds, old.is_running), (2, RECENT_S + 30, True))
+
+    def test_hang(self):
+        """A trial that cannot even be killed has no verdict."""
+        call = self.ask(0)
+        self.run_for(HANGS_S)
+        last = self.successResultOf(call).last
+        self.assertEqual((last.outcome, bool(last.reason)), (Rehearsal.NOT_TESTED, True))
+
+    def test_stop(self):
+        """Callers do not keep a member from stopping."""
+        call = self.ask(0)
+        self.service.stopService()
+        self.failureResultOf(call, StoppedError)
+
+
+class TrialTests(RehearsalCase):
+    def setUp(self):
+        super().setUp()
+        self.place = MemoryPlace()
+        tasks = tasks_of(self.only, self.place)
+        for task in (tasks.shipping, tasks.backup):
+            task.archive.keyring = keyring(OLD)
+            task.startService()
+        self.until(lambda: self.named(Backup))
+        put = self.only.put(b"after the snapshot")
+        self.until(lambda: put.done and not tasks.shipping.backlog)
+        self.revision = put.revision
+        for task in (tasks.shipping, tasks.backup):
+            task.stopService()
+
+    def named(self, kind):
+        return sorted(name for name in self.place.objects if kind.named(name.rpartition("/")[2]))
+
+    def restored(self, *keys):
+        return restore_newest(Archive(self.place, keyring(*keys)), _SERIES, MemoryBackend())
+
+    def test_newest_moment(self):
+        """The changes after the snapshot are restored, too."""
+        self.assertEqual(self.restored(NEW, OLD), Rehearsal(outcome=Rehearsal.RESTORED, revision=self.revision))
+
+    def test_other_key(self):
+        """The reason names the key that is missing."""
+        result = self.restored(NEW)
+        self.assertEqual(result.outcome, Rehearsal.FAILED)
+        self.assertIn(keyring(OLD).current, result.reason)
+
+    def test_damage(self):
+        """The reason names the damaged snapshot or piece."""
+        for name in (self.named(Piece)[-1], self.named(Backup)[-1]):
+            self.place.objects[name] = self.place.objects[name][:-9]
+            result = self.restored(OLD)
+            self.assertEqual(result.outcome, Rehearsal.FAILED)
+            self.assertIn(name, result.reason)

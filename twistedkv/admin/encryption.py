@@ -1,0 +1,70 @@
+"""Checks that all members have the same encryption key, or none. Otherwise no single key restores their backups."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from twistedkv.admin.facts import ClusterFacts, Finding, Level, MemberFacts, names_of
+
+_SAME_FILE: Final = (
+    "Give all members the same file, with the key that is to stay in the first line and all other keys below it. Keep "
+    'those for as long as you keep older backups: see "Change the key" in docs/encryption.md'
+)
+
+
+def check_keys(facts: ClusterFacts) -> Iterator[Finding]:
+    """Compare the IDs of the keys. Of an earlier release, the metrics only tell whether it has a key."""
+    asked = [each for each in facts.members if each.was_inspected]
+    encrypted = [each for each in asked if _is_encrypted(each)]
+    plain = [each for each in asked if _is_encrypted(each) is False]
+    if not encrypted:
+        return  # doctor --production reports that
+    if plain:
+        text = f"there is an encryption key on {names_of(encrypted)}, but none on {names_of(plain)}"
+        advice = f"Copy the key of {encrypted[0].name} there, and restart with --encryption-key-file. Make no new key"
+        yield Finding(Level.PROBLEM, text, advice)
+    unknown = [each for each in asked if each.inspection is None and _is_encrypted(each) is not False]
+    if unknown:
+        text = f"the encryption key of {names_of(unknown)} was not compared: {unknown[0].inspection_error}"
+        yield Finding(Level.WARNING, text, 'Compare the IDs in the lines "all data is encrypted" of the logs')
+
+    by_key: dict[str, list[MemberFacts]] = defaultdict(list)
+    for each in encrypted:
+        if each.inspection is not None:
+            by_key[each.inspection.key].append(each)
+    if len(by_key) > 1:
+        yield _different_keys(by_key)
+    elif by_key and not plain:
+        ((key, members),) = by_key.items()
+        yield _same_key(key, members, is_all=len(members) == len(facts.members))
+
+
+def _is_encrypted(member: MemberFacts) -> bool | None:
+    """None if that is unknown."""
+    if member.inspection is not None:
+        return bool(member.inspection.key)
+    if member.probe is not None:
+        return bool(member.metrics.get("twistedkv_encryption_enabled", 0))
+    return None
+
+
+def _different_keys(by_key: dict[str, list[MemberFacts]]) -> Finding:
+    listed = "; ".join(f"{key} on {names_of(members)}" for key, members in by_key.items())
+    inspections = [each.inspection for members in by_key.values() for each in members if each.inspection is not None]
+    # During a change, a member that has read the new file has both keys.
+    if any(by_key.keys() <= set(each.keys) for each in inspections):
+        advice = f"Members read a file every two seconds, and run a command once a minute. {_SAME_FILE}"
+        return Finding(Level.WARNING, f"a change of the encryption key is in progress: {listed}", advice)
+    text = f"the members have different encryption keys, so they cannot restore each other's backups: {listed}"
+    return Finding(Level.PROBLEM, text, _SAME_FILE)
+
+
+def _same_key(key: str, members: Sequence[MemberFacts], *, is_all: bool) -> Finding:
+    text = f"the encryption key is {key} on {'all members' if is_all else names_of(members)}"
+    pending = names_of(each for each in members if each.metrics.get("twistedkv_encryption_pending", 0))
+    if pending:
+        advice = "Keep the former keys until that is done"
+        return Finding(Level.OK, f"{text}; the change to that key is still in progress on {pending}", advice)
+    return Finding(Level.OK, text)

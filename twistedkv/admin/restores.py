@@ -1,0 +1,110 @@
+"""Has members rehearse a restore of their newest backup. Only they are sure to have the credentials and the key."""
+
+from __future__ import annotations
+
+import math
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from typing import Final, NamedTuple
+
+from twistedkv.admin.ages import age_text
+from twistedkv.admin.facts import NO_DIAGNOSIS, Finding, Level, MemberFacts, names_of
+from twistedkv.admin.servers import ask_all
+from twistedkv.client import methods
+from twistedkv.client.transport.channel import Channel
+from twistedkv.errors import Code, KVError, UserEmptyError
+from twistedkv.pb.diagnosis_pb2 import Rehearsal, RehearseRequest, RehearseResponse
+
+PATIENCE_S: Final = 30.0  # for those who do not want to wait for a large store
+
+_REPLY_S: Final = 10.0  # beyond the patience
+_LONGEST_S: Final = 3900.0  # a member gives up after an hour
+_VERIFY: Final = "run snapshot verify PLACE on a machine that has the credentials and the key"
+
+
+class _NewestBackup(NamedTuple):
+    """Members that report the same one share their directory or bucket."""
+
+    time_s: float
+    size_bytes: float
+
+
+async def rehearse_restores(channel: Channel, members: Sequence[MemberFacts], patience_s: float) -> list[Finding]:
+    """Ask one member for each directory or bucket. There are no findings if no member makes backups.
+
+    Args:
+        patience_s: see ``RehearseRequest`` in ``diagnosis.proto``; 0 waits for a new result.
+    """
+    with_backups = [each for each in members if each.metrics.get("twistedkv_backup_interval_seconds", 0)]
+    chosen = {each.endpoints[0]: each for each in choose_members(with_backups)}
+    if with_backups and not chosen:
+        text = f"no restore was tested, because there is no backup on {names_of(with_backups)} yet"
+        return [Finding(Level.WARNING, text, "Run this again in a minute. If the warning remains, the logs say why")]
+    request = RehearseRequest(patience_seconds=patience_s)
+    timeout_s = patience_s + _REPLY_S if patience_s else _LONGEST_S
+    answers, errors = await ask_all(channel, chosen, lambda server: server.unary(methods.REHEARSE, request, timeout_s))
+    findings = [each for endpoint, response in answers for each in examine_rehearsal(chosen[endpoint], response)]
+    return findings + [_refused(chosen[endpoint], error) for endpoint, error in errors]
+
+
+def choose_members(members: Sequence[MemberFacts]) -> list[MemberFacts]:
+    """One member for each place that has a backup. It is the same one each time, because it remembers its result."""
+    by_place: dict[_NewestBackup, list[MemberFacts]] = defaultdict(list)
+    for each in members:
+        newest = _NewestBackup(
+            time_s=each.metrics.get("twistedkv_backup_last_success_timestamp_seconds", 0),
+            size_bytes=each.metrics.get("twistedkv_backup_last_size_bytes", 0),
+        )
+        if newest.time_s:
+            by_place[newest].append(each)
+    return [min(sharing, key=_unsuitability) for sharing in by_place.values()]
+
+
+def _unsuitability(member: MemberFacts) -> tuple[bool, ...]:
+    is_leader = member.status is not None and member.status.leader == member.member_id
+    return member.inspection is None, member.is_plain_learner, member.is_stuck, is_leader
+
+
+def examine_rehearsal(member: MemberFacts, response: RehearseResponse) -> Iterator[Finding]:
+    """The findings about one place."""
+    backup = f"the newest backup in {response.place}"
+    if response.HasField("last"):
+        yield _last_result(member, response, backup)
+    if response.is_running:
+        text = f"{member.name} is still testing whether {backup} can be restored"
+        yield Finding(Level.WARNING, text, "Run this again later for the result. doctor --production waits for it")
+
+
+def _last_result(member: MemberFacts, response: RehearseResponse, backup: str) -> Finding:
+    name, last = member.name, response.last
+    when = f" {age_text(response.age_seconds)} ago" if response.age_seconds else ""
+    again = ". doctor --production tests it again" if when else ""
+    if last.outcome == Rehearsal.FAILED:
+        text = f"{name} failed to restore {backup}{when}: {last.reason}"
+        advice = "Until this is repaired, keep a copy of the data in another place: snapshot save FILE"
+        return Finding(Level.PROBLEM, text, advice + again)
+    if last.outcome != Rehearsal.RESTORED:
+        text = f"{name} could not test a restore of {backup}{when}: {last.reason}"
+        return Finding(Level.WARNING, text, f"Instead, {_VERIFY}{again}")
+    shipped = _shipped_revision(member)
+    if not when and last.revision < shipped:
+        text = f"a restore of {backup} ends at revision {last.revision}, but {name} has reached {shipped}"
+        advice = "The newest changes are missing there until the next backup. Check what else deletes files there"
+        return Finding(Level.WARNING, text, advice)
+    took = age_text(math.ceil(last.took_seconds))
+    return Finding(Level.OK, f"{name} restored {backup} as a test{when}, up to revision {last.revision}, in {took}")
+
+
+def _shipped_revision(member: MemberFacts) -> int:
+    """A revision that the member takes for backed up; 0 if none is known. Its status is older than its metrics."""
+    has_shipped_all = member.metrics.get("twistedkv_backup_changes_waiting_seconds", None) == 0
+    return member.status.header.revision if member.status is not None and has_shipped_all else 0
+
+
+def _refused(member: MemberFacts, error: KVError) -> Finding:
+    reason, advice = error.text, "Run this again"
+    if error.code is Code.UNIMPLEMENTED:
+        reason, advice = NO_DIAGNOSIS, "Upgrade the member"
+    elif error.code is Code.PERMISSION_DENIED or error.text == UserEmptyError.text:
+        advice = "Run this as a user with the role root"
+    return Finding(Level.WARNING, f"no restore was tested on {member.name}: {reason}", f"{advice}, or {_VERIFY}")

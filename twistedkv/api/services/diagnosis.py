@@ -1,0 +1,53 @@
+"""The Diagnosis service, which only twistedkv has: the tests that ``tkv doctor`` cannot make from outside."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from twistedkv.api.services.replies import ResponseHeaders, replying
+from twistedkv.errors import Code, RPCError
+from twistedkv.pb.diagnosis_pb2 import InspectResponse, RehearseRequest
+from twistedkv.pb.methods import INSPECT, REHEARSE
+from twistedkv.protocols.rpc import Call, ServerMethod
+from twistedkv.server.diagnosis.links import LinkTester
+from twistedkv.server.diagnosis.rehearsals import LIMIT_S, Rehearsals
+from twistedkv.storage.keyring import Keyring
+
+
+@dataclass(kw_only=True, eq=False)
+class DiagnosisService:
+    """The methods Inspect and Rehearse.
+
+    Args:
+        peer_urls: those in the member's options.
+        keyring: None without encryption.
+        rehearsals: None without ``--backup-dir``.
+    """
+
+    headers: ResponseHeaders
+    links: LinkTester
+    peer_urls: Sequence[str]
+    keyring: Keyring | None
+    rehearsals: Rehearsals | None
+
+    def methods(self) -> list[ServerMethod]:
+        """The methods of this service, for the method table."""
+        return [ServerMethod(INSPECT, replying(self._inspect)), ServerMethod(REHEARSE, replying(self._rehearse))]
+
+    async def _inspect(self, call: Call) -> bytes:
+        """Needs no leader, because a broken link may be the reason why there is none."""
+        response = InspectResponse(links=await self.links.test(), peer_urls=self.peer_urls)
+        if self.keyring is not None:
+            response.key = self.keyring.current
+            response.keys.extend(self.keyring.ids)
+        return self.headers.now() + response.SerializeToString()
+
+    async def _rehearse(self, call: Call) -> bytes:
+        patience_s = RehearseRequest.FromString(call.message).patience_seconds
+        if not 0 <= patience_s <= LIMIT_S:
+            raise RPCError(Code.INVALID_ARGUMENT, f"twistedkv: patience_seconds must be between 0 and {LIMIT_S:g}")
+        if self.rehearsals is None:
+            raise RPCError(Code.FAILED_PRECONDITION, "twistedkv: this member has no --backup-dir")
+        response = await self.rehearsals.result(patience_s)
+        return self.headers.now() + response.SerializeToString()

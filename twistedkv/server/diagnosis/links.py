@@ -1,0 +1,80 @@
+"""Tests whether this member can reach each other member at the peer URLs that the cluster has recorded.
+
+Each test opens a new connection. One that is open would still work after its certificate has expired or its address has
+changed, and the Raft messages of both directions can travel on connections that only one side is able to open.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from twisted.internet.defer import CancelledError, Deferred
+from twisted.internet.error import ConnectionDone, ConnectionLost
+from twisted.python.failure import Failure
+
+from twistedkv.pb.diagnosis_pb2 import Link
+from twistedkv.protocols.http import NO_FIELDS, Answer
+from twistedkv.protocols.peer.identity import MEMBERS_PATH, parse_id
+from twistedkv.protocols.peer.streams import loss_reason
+from twistedkv.server.parts import Cluster
+from twistedkv.server.peersite import PeerRequest
+from twistedkv.waiting.deferreds import DeferredGroup, all_of
+
+MEMBER_ID_PATH: Final = "/twistedkv/member-id"
+
+_CLOSED: Final = "it closed the connection without a response, as it does if it refuses a certificate; see its log"
+
+
+async def answer_member_id(request: PeerRequest, *, member_id: int) -> Answer:
+    """Tell another member which member it has reached."""
+    return Answer(200, NO_FIELDS, b"%x" % member_id)
+
+
+class LinkTester:
+    """Tests the links from this member. Concurrent callers share one round, which limits the number of connections."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        self._cluster = cluster
+        self._callers = DeferredGroup[list[Link]]()
+        self._is_testing = False
+
+    def test(self) -> Deferred[list[Link]]:
+        """Fires with one result for each peer URL of each other member."""
+        result = self._callers.add()
+        if not self._is_testing:
+            self._is_testing = True
+            Deferred.fromCoroutine(self._test_all()).addBoth(self._ended)
+        return result
+
+    def _ended(self, result: list[Link] | Failure) -> None:
+        self._is_testing = False
+        self._callers.fire(result)
+
+    async def _test_all(self) -> list[Link]:
+        others = [each for each in self._cluster.membership.listed() if each.id != self._cluster.member_id]
+        tests = [Deferred.fromCoroutine(self._test(each.id, url)) for each in others for url in each.peer_urls]
+        return await all_of(tests)
+
+    async def _test(self, member_id: int, url: str) -> Link:
+        try:
+            error = await self._why_not_reached(member_id, url)
+        except CancelledError:
+            raise
+        except (ConnectionDone, ConnectionLost):
+            error = _CLOSED
+        except Exception as failure:  # any error of the network or of TLS
+            error = loss_reason(Failure(failure)).rstrip(".") or type(failure).__name__
+        return Link(member=member_id, url=url, error=error)
+
+    async def _why_not_reached(self, member_id: int, url: str) -> str:
+        """What is wrong with the response at ``url``; empty if it comes from that member."""
+        peers = self._cluster.peers
+        reply = await peers.ask_anew(member_id, url, MEMBER_ID_PATH)
+        responder = parse_id(reply.text) if reply.status == 200 else None
+        if responder is not None:
+            return "" if responder == member_id else f"the member {responder:x} responds there"
+        # etcd and earlier releases only tell the ID of their cluster, which ask_anew() compares with ours.
+        reply = await peers.ask_anew(member_id, url, MEMBERS_PATH)
+        if reply.status == 200 and "x-etcd-cluster-id" in reply.fields:
+            return ""
+        return f"the server there is not the peer port of a member; it responds with status {reply.status}"

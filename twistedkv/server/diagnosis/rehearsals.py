@@ -1,0 +1,167 @@
+"""Rehearses restores of a member's backups when an administrator asks, one at a time, and remembers the last result."""
+
+from __future__ import annotations
+
+import os
+import shutil
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass
+from threading import Event
+from typing import Final, NamedTuple
+
+from twisted.application.service import Service
+from twisted.internet.defer import CancelledError, Deferred, TimeoutError, succeed
+from twisted.internet.interfaces import IReactorTime
+from twisted.logger import Logger
+
+from twistedkv.config.options import Config
+from twistedkv.errors import StoppedError
+from twistedkv.pb.diagnosis_pb2 import Rehearsal, RehearseResponse
+from twistedkv.server.persistence.quota import Quota
+from twistedkv.server.persistence.worker import StorageWorker
+from twistedkv.state.apply import Applier
+from twistedkv.waiting.deferreds import DeferredGroup
+
+LIMIT_S: Final = 3600.0  # for one rehearsal
+HANGS_S: Final = LIMIT_S + 60  # a process that waits for a lost file system cannot even be killed
+RECENT_S: Final = 3600.0  # for so long, the result of a slow rehearsal is given to callers that would not wait for it
+MIN_FREE_DISK_BYTES: Final = 256 << 20  # are left to the member's WAL and database
+MIN_FREE_MEMORY_BYTES: Final = 64 << 20  # are left to the member
+DIRECTORY_NAME: Final = "twistedkv.rehearsal"  # in the data directory
+
+_log = Logger()
+
+
+class Job(NamedTuple):
+    """What :mod:`twistedkv.server.diagnosis.trial` is to restore."""
+
+    place: str
+    series: str
+    key_file: str
+    key_command: str
+    directory: str  # for temporary files; the trial creates and deletes it
+    database_bytes: int
+    member_pid: int
+
+
+def not_tested(reason: str) -> Rehearsal:
+    """The result of a rehearsal that says nothing about the backups."""
+    return Rehearsal(outcome=Rehearsal.NOT_TESTED, reason=reason)
+
+
+@dataclass(kw_only=True, eq=False)
+class Rehearsals(Service):
+    """The rehearsals of a member with ``--backup-dir``.
+
+    Args:
+        worker: a thread for this service only, which the service starts and stops. It may hang.
+        run_trial: see :func:`twistedkv.server.diagnosis.trial.run_trial`.
+    """
+
+    config: Config
+    applier: Applier
+    quota: Quota
+    clock: IReactorTime
+    worker: StorageWorker
+    run_trial: Callable[[Job, Event], Rehearsal]
+
+    def __post_init__(self) -> None:
+        self._directory = self.config.data_dir.absolute() / DIRECTORY_NAME
+        self._stopping = Event()
+        self._callers = DeferredGroup[None]()
+        self._current: Deferred[None] = succeed(None)
+        self._is_rehearsing = False
+        self._last: Rehearsal | None = None
+        self._ended_s = 0.0  # of the last one
+
+    def startService(self) -> None:
+        """Start the thread, and delete the files of a rehearsal that a power cut has ended."""
+        super().startService()
+        self.worker.start()
+        self.worker.run(shutil.rmtree, self._directory, ignore_errors=True)
+
+    def stopService(self) -> None:
+        """Abandon a rehearsal in progress. Does not wait for the thread, which may hang."""
+        super().stopService()
+        self._stopping.set()
+        self._current.cancel()
+        self.worker.stop()
+
+    async def result(self, patience_s: float) -> RehearseResponse:
+        """Begin a rehearsal or join the current one, and wait; see ``RehearseRequest`` in ``diagnosis.proto``.
+
+        Raises:
+            StoppedError: the member stops.
+        """
+        before = self._last
+        if self.running and not self._has_result_for(patience_s):
+            ended = self._callers.add()
+            if patience_s:
+                ended.addTimeout(patience_s, self.clock)
+            if not self._is_rehearsing:
+                self._current = Deferred.fromCoroutine(self._rehearse())
+            with suppress(TimeoutError):
+                await ended
+        if not self.running:
+            raise StoppedError
+        is_remembered = before is not None and self._last is before
+        return RehearseResponse(
+            place=self.config.backup_dir,
+            last=self._last,
+            age_seconds=self.clock.seconds() - self._ended_s if is_remembered else 0,
+            is_running=self._is_rehearsing,
+        )
+
+    def _has_result_for(self, patience_s: float) -> bool:
+        """Whether the last rehearsal is recent, and a new one would take longer than the caller waits."""
+        if self._last is None or not patience_s:
+            return False
+        return self._last.took_seconds > patience_s and self.clock.seconds() - self._ended_s < RECENT_S
+
+    async def _rehearse(self) -> None:
+        self._is_rehearsing = True
+        began_s = self.clock.seconds()
+        try:
+            result = await self._try()
+        except CancelledError:
+            pass  # the member stops
+        else:
+            self._ended_s = self.clock.seconds()
+            result.took_seconds = self._ended_s - began_s
+            self._last = result
+            _log_result(result)
+        self._is_rehearsing = False
+        self._callers.fire(None)
+
+    async def _try(self) -> Rehearsal:
+        config = self.config
+        if not self.applier.series:  # without one, the backups of another cluster could be restored
+            return not_tested("the cluster has not begun its backups yet")
+        job = Job(
+            place=config.backup_dir,
+            series=self.applier.series,
+            key_file=config.encryption_key_file,
+            key_command=config.encryption_key_command,
+            directory=str(self._directory),
+            database_bytes=self.quota.size.in_use,
+            member_pid=os.getpid(),
+        )
+        try:
+            return await self.worker.run(self.run_trial, job, self._stopping).addTimeout(HANGS_S, self.clock)
+        except TimeoutError:
+            return not_tested(f"it hangs; check that {config.backup_dir} responds")
+        except CancelledError:
+            raise
+        except Exception as error:  # the callers would wait for ever
+            _log.failure("cannot rehearse a restore")
+            return not_tested(f"{type(error).__name__}: {error}")
+
+
+def _log_result(result: Rehearsal) -> None:
+    if result.outcome == Rehearsal.RESTORED:
+        _log.info("rehearsed a restore: the backups reach revision {revision}", revision=result.revision)
+    elif result.outcome == Rehearsal.FAILED:
+        _log.error("rehearsed a restore: the backups cannot be restored: {reason}", reason=result.reason)
+    else:
+        _log.warn("could not rehearse a restore: {reason}", reason=result.reason)

@@ -1,0 +1,161 @@
+"""Restores the newest moment of a member's backups in a process of its own, and keeps nothing.
+
+A restore computes in Python for as long as it runs. On a thread, it would take the GIL from the reactor and could not
+be ended, and a lack of memory would kill the member.
+
+The process reads the keys from their file or command, as a real restore would. The member's own keyring also has keys
+that were removed there.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+from contextlib import closing, suppress
+from pathlib import Path
+from threading import Event, Thread
+from typing import Final, NamedTuple, NoReturn
+
+from sqlalchemy import URL
+
+from twistedkv.config.load import load_config
+from twistedkv.gocompat.sizes import size_text
+from twistedkv.pb.diagnosis_pb2 import Rehearsal
+from twistedkv.server.backup.archive import Archive, place_at
+from twistedkv.server.backup.place import BackupError
+from twistedkv.server.backup.replay import restore_moment
+from twistedkv.server.backup.spans import Target
+from twistedkv.server.diagnosis.headroom import free_memory_bytes
+from twistedkv.server.diagnosis.rehearsals import LIMIT_S, MIN_FREE_DISK_BYTES, MIN_FREE_MEMORY_BYTES, Job, not_tested
+from twistedkv.server.etcdfiles.database import SnapshotDamagedError
+from twistedkv.server.snapshot.load import load_state
+from twistedkv.storage.backend import Backend, BackendError, DamagedError
+from twistedkv.storage.encryption.database import encrypted
+from twistedkv.storage.encryption.sources import read_keyring
+from twistedkv.storage.sql.backend import SQLBackend
+from twistedkv.storage.sql.sqlite import SQLite
+from twistedkv.waiting.commands import run_command
+
+_COPIES: Final = 3  # of the database at one time: the snapshot, the temporary database, and the journal of that
+_ATTEMPTS: Final = 3  # members may delete old backups while they are read
+_GUARD_S: Final = 0.1  # between two looks at the free space and memory
+_NICENESS: Final = 5  # more would keep it from ever ending on a busy machine
+_JOB_NAME: Final = "job.json"  # not an argument, because the command for the keys may have a secret
+# The process must find the same modules as the member, which may be embedded in a program with paths of its own.
+_START: Final = f"import sys; sys.path[:] = sys.argv[2:]; from {__name__} import main; main(sys.argv[1])"
+
+
+def run_trial(job: Job, interrupted: Event) -> Rehearsal:
+    """Start the process, and block until it has ended. Another thread may set ``interrupted`` to kill it."""
+    directory = Path(job.directory)
+    shutil.rmtree(directory, ignore_errors=True)
+    try:
+        directory.mkdir(0o700)
+        needed_bytes = _COPIES * job.database_bytes + MIN_FREE_DISK_BYTES
+        if shutil.disk_usage(directory).free < needed_bytes:
+            return not_tested(f"that needs {size_text(needed_bytes)} of free space in {directory.parent}")
+        (directory / _JOB_NAME).write_text(json.dumps(job._asdict()))
+        command = [sys.executable, "-c", _START, str(directory / _JOB_NAME), *map(str, sys.path)]
+        ended = run_command(command, timeout_s=LIMIT_S, interrupted=interrupted, keeps_output=True)
+    except subprocess.TimeoutExpired:
+        return not_tested(f"it did not end within {LIMIT_S / 60:g} min")
+    except OSError as error:
+        return not_tested(f"its process cannot be started: {error}")
+    finally:
+        shutil.rmtree(directory, ignore_errors=True)
+    if ended.returncode or not ended.stdout:
+        return not_tested(f"its process has ended with status {ended.returncode}, and without a result")
+    return Rehearsal.FromString(ended.stdout)
+
+
+def restore_newest(archive: Archive, series: str, backend: Backend) -> Rehearsal:
+    """Restore the newest moment into an open database, and load that as a member does at its start. Blocks.
+
+    Raises:
+        BackendError, OSError: the temporary files cannot be written.
+    """
+    config = load_config({"value-cache-bytes": "8MiB"}, {})
+    try:
+        for attempts_left in reversed(range(_ATTEMPTS)):
+            before = set(archive.backups())
+            try:
+                restore_moment(archive, Target(), backend, config, series)
+                break
+            except BackupError:
+                if not attempts_left or before == set(archive.backups()):
+                    raise
+        revision = load_state(backend, config).store.revision
+    except (BackupError, SnapshotDamagedError, DamagedError) as error:
+        return Rehearsal(outcome=Rehearsal.FAILED, reason=str(error))
+    return Rehearsal(outcome=Rehearsal.RESTORED, revision=revision)
+
+
+# --- in the process ------------------------------------------------------------------------------------------
+
+
+def main(job_file: str) -> NoReturn:
+    """Carry out the job in this file, and write the result to standard output."""
+    job = Job(**json.loads(Path(job_file).read_text()))
+    _give_way()
+    tempfile.tempdir = os.environ["SQLITE_TMPDIR"] = job.directory  # /tmp is often in memory
+    guard = _Guard(job.directory, job.member_pid, report=os.dup(sys.stdout.fileno()))
+    os.dup2(sys.stderr.fileno(), sys.stdout.fileno())  # what a library prints would spoil the result
+    guard.check()
+    Thread(target=guard.watch, daemon=True).start()
+    try:
+        result = _restore(job)
+    except (BackendError, OSError, MemoryError) as error:
+        result = not_tested(str(error) or "there is not enough memory")
+    except Exception as error:  # it would end a real restore, too
+        result = Rehearsal(outcome=Rehearsal.FAILED, reason=f"{type(error).__name__}: {error}")
+    guard.end(result)
+
+
+def _give_way() -> None:
+    """Leave the CPU to the member, and be the first process that the kernel kills."""
+    with suppress(OSError):
+        os.nice(_NICENESS)
+    with suppress(OSError):
+        Path("/proc/self/oom_score_adj").write_text("1000")
+
+
+def _restore(job: Job) -> Rehearsal:
+    keyring = read_keyring(job.key_file, job.key_command)
+    database = SQLBackend(SQLite(URL.create("sqlite", database=f"{job.directory}/restored.db")))
+    with closing(encrypted(database, keyring)) as backend:
+        backend.open()
+        return restore_newest(Archive(place_at(job.place), keyring), job.series, backend)
+
+
+class _Guard(NamedTuple):
+    """Ends the process before it takes the last space or memory from the member, and if the member is killed."""
+
+    directory: str
+    member_pid: int
+    report: int  # the file descriptor for the result
+
+    def watch(self) -> NoReturn:
+        never = Event()
+        while True:
+            never.wait(_GUARD_S)
+            self.check()
+
+    def check(self) -> None:
+        if os.getppid() != self.member_pid:
+            shutil.rmtree(self.directory, ignore_errors=True)
+            os.killpg(0, signal.SIGKILL)  # the process has its own group, which includes the command for the keys
+        if shutil.disk_usage(self.directory).free < MIN_FREE_DISK_BYTES:
+            self.end(not_tested(f"it would have filled the disk of {self.directory}"))
+        memory_bytes = free_memory_bytes()
+        if memory_bytes is not None and memory_bytes < MIN_FREE_MEMORY_BYTES:
+            self.end(not_tested("there is not enough memory beside the member"))
+
+    def end(self, result: Rehearsal) -> NoReturn:
+        """Report the result, and exit without waiting for the other thread. The member deletes the files."""
+        os.write(self.report, result.SerializeToString())
+        os._exit(0)
