@@ -9,6 +9,7 @@ from playwright.sync_api import Route, expect
 
 from tests.console.browser import BrowserCase, line_count
 from tests.support.console import PASSWORD
+from tests.support.servers.cluster import until
 from tests.support.servers.processes import TwistedkvProcess
 from twistedkv.pb.auth_pb2 import Permission
 from twistedkv.pb.keys import FROM_KEY
@@ -117,6 +118,16 @@ class ClusterTests(BrowserCase):
         self.press("Disarm")
         self.confirm("Disarm")
         expect(self.page.locator(".summary")).to_contain_text("The cluster works")
+
+    def test_backup(self) -> None:
+        """A button has the member restore its newest backup."""
+        backups = self.path("backups")
+        backups.mkdir()
+        (self.server,) = self.start(TwistedkvProcess, options=[f"--backup-dir={backups}"])
+        until("there is a backup", lambda: "wrote a backup" in self.server.log_since())
+        self.open_console(view="cluster")
+        self.page.get_by_role("button", name="Test the backup").click()
+        expect(self.page.locator(".findings")).to_contain_text(str(backups), timeout=90_000)
 
     def test_restricted(self) -> None:
         """Users without the role root see the members, but no buttons that the cluster would refuse. --read-only has no

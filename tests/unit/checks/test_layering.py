@@ -19,7 +19,7 @@ ORDER = {
     "mysql postgresql",
     "twistedkv.client": "methods awaitable transport finding kv concurrency",
     "twistedkv.server": "ids waiters metrics auth integrity versions watch persistence bootstrap "
-    "etcdfiles snapshot core parts backup peersite member builder membership lease tasks",
+    "etcdfiles snapshot core parts backup peersite member builder membership lease diagnosis tasks",
     "twistedkv.app.pki": "files cluster",
     "twistedkv.app.pki.files": "signing directory authority issuing options",
     "twistedkv.app.pki.cluster": "records rotation ownfiles trust others clients following leading keeper invitations "

@@ -6,6 +6,7 @@ changed, and the Raft messages of both directions can travel on connections that
 
 from __future__ import annotations
 
+import ssl
 from typing import Final
 
 from twisted.internet.defer import CancelledError, Deferred
@@ -60,10 +61,8 @@ class LinkTester:
             error = await self._why_not_reached(member_id, url)
         except CancelledError:
             raise
-        except (ConnectionDone, ConnectionLost):
-            error = _CLOSED
         except Exception as failure:  # any error of the network or of TLS
-            error = loss_reason(Failure(failure)).rstrip(".") or type(failure).__name__
+            error = _explained(failure)
         return Link(member=member_id, url=url, error=error)
 
     async def _why_not_reached(self, member_id: int, url: str) -> str:
@@ -78,3 +77,14 @@ class LinkTester:
         if reply.status == 200 and "x-etcd-cluster-id" in reply.fields:
             return ""
         return f"the server there is not the peer port of a member; it responds with status {reply.status}"
+
+
+def _explained(error: Exception) -> str:
+    """Why a request has got no response, for the operator."""
+    if isinstance(error, ConnectionDone | ConnectionLost):
+        return _CLOSED
+    if isinstance(error, ssl.SSLError):
+        _, _, alert = (getattr(error, "reason", None) or "").partition("_ALERT_")
+        if alert == "UNKNOWN_CA" or "CERTIFICATE" in alert:
+            return f"it refuses the certificate of the connecting member ({alert.lower().replace('_', ' ')})"
+    return loss_reason(Failure(error)).rstrip(".") or type(error).__name__

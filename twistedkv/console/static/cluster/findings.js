@@ -34,9 +34,10 @@ function useCheck(action) {
 /**
  * @param {object} options
  * @param {string} options.cause when it changes, the cluster is checked again
- * @param {boolean} options.canCompare whether the user may compare the members' data, and test the backups
+ * @param {boolean} options.canCompare whether the user may compare the members' data
+ * @param {boolean} options.canRestore whether there are backups, and the user may test them
  */
-export function Findings({ cause, canCompare }) {
+export function Findings({ cause, canCompare, canRestore }) {
   const checks = useCheck("check-cluster");
   const comparison = useCheck("compare-members");
   const restore = useCheck("rehearse-restore");
@@ -65,9 +66,14 @@ export function Findings({ cause, canCompare }) {
         ${checks.busy ? "Checking…" : "Check again"}
       </button>
       ${
+        canRestore &&
+        html`<button disabled=${restore.busy} onClick=${restore.run}>
+          ${restore.busy ? "Restoring…" : "Test the backup"}
+        </button>`
+      }
+      ${
         canCompare &&
         html`
-          <button disabled=${restore.busy} onClick=${restore.run}>${restore.busy ? "Restoring…" : "Test the backup"}</button>
           <button disabled=${comparison.busy} onClick=${comparison.run}>Compare the members' data</button>
           <span class="muted">${comparison.busy ? "Comparing…" : "Each member reads all its data to compare it."}</span>
         `

@@ -104,6 +104,10 @@ export function View() {
     </ul>
     <${Plots} members=${members} samples=${samples} />
     <${Protection} cluster=${cluster} />
-    <${Findings} cause=${text} canCompare=${rights?.isAdmin && !rights.onlyMember && hashed.length > 1} />
+    <${Findings}
+      cause=${text}
+      canCompare=${rights?.isAdmin && !rights.onlyMember && hashed.length > 1}
+      canRestore=${rights?.isAdmin && members.some((each) => each.protection?.backupEvery)}
+    />
   </div>`;
 }
