@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import shutil
+
 from tests.long.managedcase import ManagedCase, Member, certificates_in
 from tests.support.servers.cluster import until
 from tests.support.servers.postgresql import Server
@@ -21,6 +23,7 @@ class NewAuthorityTests(ManagedCase):
         self.active = self._process("one")
         self.active.start()
         (self.old,) = certificates_in(self.active.pki / "ca.crt")
+        self.only_old = shutil.copy(self.active.pki / "ca.crt", self.directory / "old.crt")
         self.shop, self.other = self.login("shop"), self.login("other")
         self.standby = self._process("two")
         self.members.remove(self.standby)
@@ -53,6 +56,7 @@ class NewAuthorityTests(ManagedCase):
             self._take_over(process)
             self.assertNotIn(self.old, certificates_in(process.pki / "ca.crt"))
             self.ask(self.shop, "put", "key", "value")
+            self.ask(self.shop, f"--cacert={self.only_old}", "put", "key", "value")
             self.check_refused(late, "revoked")
 
     def test_during_the_replacement(self) -> None:

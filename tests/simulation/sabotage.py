@@ -17,6 +17,7 @@ from twistedkv.api.rest.leases import Leases
 from twistedkv.api.services.reader import Reader
 from twistedkv.app.healing.examination import Finding, Verdict
 from twistedkv.app.healing.healer import Healer
+from twistedkv.app.pki.cluster import ownfiles
 from twistedkv.errors import KVError
 from twistedkv.protocols.tls.revocation import RevocationWatch
 from twistedkv.raft.messages import Entry, HardState, Role, SnapshotMeta
@@ -170,6 +171,7 @@ LACKING: dict[str, Callable[[], MonkeyPatcher]] = {
     for name, patches in {
         "late-permission-check": [(Reader, "read", _read_as_checked_on_arrival), (OpenCalls, "check_all", _nothing)],
         "revocation-beside-browsers": [(RevocationWatch, "_enforce", _enforce_until_a_browser)],
+        "cross-certificates": [(ownfiles, "links_of", lambda _: [])],
         "handover": [(Watchdog, "_judge", lambda _: Stuck.NO)],
         "limit-of-reads": [(Ledger, "has_room", lambda *_: True)],
         "limit-of-the-log": [(RaftState, "is_full", False)],

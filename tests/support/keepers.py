@@ -94,6 +94,7 @@ class KeeperCase(WiredCase):
         contexts: the TLS context of each member's client port.
         share: what the members call to give their standby the CA.
         clients: the certificates of each member's open connections, in DER.
+        go_clients: the same for those of Go programs.
         sites: what each member's peer port answers.
         responses: all that clients have got.
     """
@@ -108,6 +109,7 @@ class KeeperCase(WiredCase):
         self.contexts: dict[int, ServerContext] = {}
         self.share: Callable[[], Deferred[None]] = lambda: succeed(None)
         self.clients: dict[int, set[bytes]] = {}
+        self.go_clients: dict[int, set[bytes]] = {}
         self.sites: dict[int, PeerSite] = {}
         self.responses: list[bytes] = []
         self.methods: dict[int, dict[str, ServerMethod]] = {}
@@ -169,6 +171,7 @@ class KeeperCase(WiredCase):
             contexts=[self.contexts[me]],
             seen=self.seen[me],
             connected_clients=self.clients.setdefault(me, set()).copy,
+            go_clients=self.go_clients.setdefault(me, set()).copy,
             renew=self._renewers[me].renew,
             share=lambda: self.share(),  # noqa: PLW0108 - a test may replace it later
         )

@@ -7,12 +7,15 @@ from collections.abc import Sequence
 from datetime import UTC, datetime
 from pathlib import Path
 
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes
 from twisted.internet.testing import MemoryReactorClock
 
 from twistedkv.app.pki.files import automatic, issuing
-from twistedkv.app.pki.files.directory import Certificates, Pair
+from twistedkv.app.pki.files.directory import Certificates, Pair, read_certificate, read_keys
 from twistedkv.app.platform import Platform
 from twistedkv.config.options import Config
+from twistedkv.protocols.tls.issued import PEM
 
 
 def real_now() -> datetime:
@@ -43,3 +46,16 @@ def renew_certificates(directory: str | Path) -> Certificates:
 def with_own_certificates(config: Config) -> Config:
     """What a member with these options does when it starts."""
     return automatic.with_own_certificates(config, Platform(MemoryReactorClock()))
+
+
+def limit_path_length(ca: Pair, path_length: int) -> None:
+    """Give a CA a limit. Earlier releases have created CAs with a path length of 0."""
+    old, (key,) = read_certificate(ca), read_keys(ca)
+    builder = x509.CertificateBuilder(
+        old.subject, old.subject, old.public_key(), old.serial_number, old.not_valid_before_utc, old.not_valid_after_utc
+    )
+    for extension in old.extensions:
+        is_limit = isinstance(extension.value, x509.BasicConstraints)
+        value = x509.BasicConstraints(ca=True, path_length=path_length) if is_limit else extension.value
+        builder = builder.add_extension(value, extension.critical)
+    ca.certificate.write_bytes(builder.sign(key, hashes.SHA256()).public_bytes(PEM))

@@ -149,6 +149,7 @@ class ServingMember:
             contexts=(),
             seen=SeenClients(is_enabled=False),
             connected_clients=set,
+            go_clients=set,
             renew=lambda: None,
             share=lambda: succeed(None),
         )

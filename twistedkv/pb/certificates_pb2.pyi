@@ -20,18 +20,30 @@ CLIENTS: Stage
 SERVERS: Stage
 
 class Authority(_message.Message):
-    __slots__ = ("certificates", "stage", "since", "finishes", "is_forced")
+    __slots__ = ("certificates", "stage", "since", "finishes", "is_forced", "predecessors", "restarted")
     CERTIFICATES_FIELD_NUMBER: _ClassVar[int]
     STAGE_FIELD_NUMBER: _ClassVar[int]
     SINCE_FIELD_NUMBER: _ClassVar[int]
     FINISHES_FIELD_NUMBER: _ClassVar[int]
     IS_FORCED_FIELD_NUMBER: _ClassVar[int]
+    PREDECESSORS_FIELD_NUMBER: _ClassVar[int]
+    RESTARTED_FIELD_NUMBER: _ClassVar[int]
     certificates: _containers.RepeatedScalarFieldContainer[bytes]
     stage: Stage
     since: int
     finishes: bool
     is_forced: bool
-    def __init__(self, certificates: _Optional[_Iterable[bytes]] = ..., stage: _Optional[_Union[Stage, str]] = ..., since: _Optional[int] = ..., finishes: _Optional[bool] = ..., is_forced: _Optional[bool] = ...) -> None: ...
+    predecessors: _containers.RepeatedCompositeFieldContainer[Predecessor]
+    restarted: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, certificates: _Optional[_Iterable[bytes]] = ..., stage: _Optional[_Union[Stage, str]] = ..., since: _Optional[int] = ..., finishes: _Optional[bool] = ..., is_forced: _Optional[bool] = ..., predecessors: _Optional[_Iterable[_Union[Predecessor, _Mapping]]] = ..., restarted: _Optional[_Iterable[str]] = ...) -> None: ...
+
+class Predecessor(_message.Message):
+    __slots__ = ("certificate", "cross_certificate")
+    CERTIFICATE_FIELD_NUMBER: _ClassVar[int]
+    CROSS_CERTIFICATE_FIELD_NUMBER: _ClassVar[int]
+    certificate: bytes
+    cross_certificate: bytes
+    def __init__(self, certificate: _Optional[bytes] = ..., cross_certificate: _Optional[bytes] = ...) -> None: ...
 
 class Issued(_message.Message):
     __slots__ = ("key", "name", "use", "issuer", "expires", "member", "is_revoked", "redeemed_by")
@@ -66,18 +78,22 @@ class Issued(_message.Message):
     def __init__(self, key: _Optional[str] = ..., name: _Optional[str] = ..., use: _Optional[_Union[Issued.Use, str]] = ..., issuer: _Optional[str] = ..., expires: _Optional[int] = ..., member: _Optional[int] = ..., is_revoked: _Optional[bool] = ..., redeemed_by: _Optional[str] = ...) -> None: ...
 
 class Progress(_message.Message):
-    __slots__ = ("member", "authority", "stage", "keys", "connected")
+    __slots__ = ("member", "authority", "stage", "keys", "connected", "go_programs", "sends_cross_certificates")
     MEMBER_FIELD_NUMBER: _ClassVar[int]
     AUTHORITY_FIELD_NUMBER: _ClassVar[int]
     STAGE_FIELD_NUMBER: _ClassVar[int]
     KEYS_FIELD_NUMBER: _ClassVar[int]
     CONNECTED_FIELD_NUMBER: _ClassVar[int]
+    GO_PROGRAMS_FIELD_NUMBER: _ClassVar[int]
+    SENDS_CROSS_CERTIFICATES_FIELD_NUMBER: _ClassVar[int]
     member: int
     authority: str
     stage: Stage
     keys: _containers.RepeatedScalarFieldContainer[str]
     connected: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, member: _Optional[int] = ..., authority: _Optional[str] = ..., stage: _Optional[_Union[Stage, str]] = ..., keys: _Optional[_Iterable[str]] = ..., connected: _Optional[_Iterable[str]] = ...) -> None: ...
+    go_programs: _containers.RepeatedScalarFieldContainer[str]
+    sends_cross_certificates: bool
+    def __init__(self, member: _Optional[int] = ..., authority: _Optional[str] = ..., stage: _Optional[_Union[Stage, str]] = ..., keys: _Optional[_Iterable[str]] = ..., connected: _Optional[_Iterable[str]] = ..., go_programs: _Optional[_Iterable[str]] = ..., sends_cross_certificates: _Optional[bool] = ...) -> None: ...
 
 class Record(_message.Message):
     __slots__ = ("version", "authority", "issued", "progress", "is_deleted")
@@ -190,12 +206,14 @@ class RevokeRequest(_message.Message):
     def __init__(self, name: _Optional[str] = ..., certificate: _Optional[bytes] = ...) -> None: ...
 
 class RotateRequest(_message.Message):
-    __slots__ = ("finishes", "is_forced")
+    __slots__ = ("finishes", "is_forced", "are_restarted")
     FINISHES_FIELD_NUMBER: _ClassVar[int]
     IS_FORCED_FIELD_NUMBER: _ClassVar[int]
+    ARE_RESTARTED_FIELD_NUMBER: _ClassVar[int]
     finishes: bool
     is_forced: bool
-    def __init__(self, finishes: _Optional[bool] = ..., is_forced: _Optional[bool] = ...) -> None: ...
+    are_restarted: bool
+    def __init__(self, finishes: _Optional[bool] = ..., is_forced: _Optional[bool] = ..., are_restarted: _Optional[bool] = ...) -> None: ...
 
 class AdoptRequest(_message.Message):
     __slots__ = ("private_key",)
@@ -204,15 +222,17 @@ class AdoptRequest(_message.Message):
     def __init__(self, private_key: _Optional[bytes] = ...) -> None: ...
 
 class RegisterResponse(_message.Message):
-    __slots__ = ("header", "authority", "issued", "waiting_for", "outsiders")
+    __slots__ = ("header", "authority", "issued", "waiting_for", "outsiders", "notes")
     HEADER_FIELD_NUMBER: _ClassVar[int]
     AUTHORITY_FIELD_NUMBER: _ClassVar[int]
     ISSUED_FIELD_NUMBER: _ClassVar[int]
     WAITING_FOR_FIELD_NUMBER: _ClassVar[int]
     OUTSIDERS_FIELD_NUMBER: _ClassVar[int]
+    NOTES_FIELD_NUMBER: _ClassVar[int]
     header: _rpc_pb2.ResponseHeader
     authority: Authority
     issued: _containers.RepeatedCompositeFieldContainer[Issued]
     waiting_for: _containers.RepeatedScalarFieldContainer[str]
     outsiders: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, header: _Optional[_Union[_rpc_pb2.ResponseHeader, _Mapping]] = ..., authority: _Optional[_Union[Authority, _Mapping]] = ..., issued: _Optional[_Iterable[_Union[Issued, _Mapping]]] = ..., waiting_for: _Optional[_Iterable[str]] = ..., outsiders: _Optional[_Iterable[str]] = ...) -> None: ...
+    notes: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, header: _Optional[_Union[_rpc_pb2.ResponseHeader, _Mapping]] = ..., authority: _Optional[_Union[Authority, _Mapping]] = ..., issued: _Optional[_Iterable[_Union[Issued, _Mapping]]] = ..., waiting_for: _Optional[_Iterable[str]] = ..., outsiders: _Optional[_Iterable[str]] = ..., notes: _Optional[_Iterable[str]] = ...) -> None: ...

@@ -136,6 +136,11 @@ class AcceptedConnection(Protocol):
         return self._grpc is not None or self._http1 is not None
 
     @property
+    def is_of_go(self) -> bool:
+        """Whether the client has made a call with Go's gRPC library."""
+        return self._grpc is not None and b"grpc-go/" in self._grpc.user_agent
+
+    @property
     def request_bytes(self) -> int:
         """See :class:`~twistedkv.protocols.memory.Client`."""
         protocol = self._grpc or self._http1
@@ -407,6 +412,11 @@ class HTTPPort:
     def certificates(self) -> set[bytes]:
         """The certificates of the clients that are connected now, in DER."""
         return {each.certificate for each in self._open if isinstance(each, TLSTransport) and each.certificate}
+
+    def go_certificates(self) -> set[bytes]:
+        """Those of :meth:`certificates` that Go programs use."""
+        of_go = [transport for transport, connection in self._open.items() if connection.is_of_go]
+        return {each.certificate for each in of_go if isinstance(each, TLSTransport) and each.certificate}
 
     @property
     def stopping(self) -> bool:

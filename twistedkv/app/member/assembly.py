@@ -208,6 +208,7 @@ class _Assembly:
             contexts=contexts,
             seen=self._seen,
             connected_clients=self._ports.certificates,
+            go_clients=self._ports.go_certificates,
             renew=self._certificates.renew,
             share=self._certificates.share_authority,
         )

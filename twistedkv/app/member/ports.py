@@ -152,6 +152,10 @@ class ClientPorts:
         """The certificates of the clients that are connected now, in DER."""
         return set().union(*(port.certificates() for port in self._ports.values()))
 
+    def go_certificates(self) -> set[bytes]:
+        """Those of :meth:`certificates` that Go programs use."""
+        return set().union(*(port.go_certificates() for port in self._ports.values()))
+
     def stop(self) -> Deferred[Any]:
         """Close the ports; see :meth:`HTTPPort.stop`. May be called twice."""
         return gatherResults([*self._failed, *(port.stop() for port in self._ports.values())])

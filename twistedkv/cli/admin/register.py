@@ -159,6 +159,8 @@ async def list_certificates(channel: Channel) -> None:
     show_table(titles, [astuple(row) for row in rows], [asdict(row) for row in rows])
     if response.authority.stage != pb.STEADY:
         _say("The CA is being replaced; `tkv certs rotate-ca` shows who still needs the old one.")
+    for note in response.notes:
+        _say(printable(note.encode()))
     _warn_of_outsiders(response)
 
 
@@ -256,17 +258,19 @@ async def adopt(channel: Channel, directory: str | None) -> None:
 
 @click.command("rotate-ca", cls=Command, example="certs rotate-ca")
 @click.option("--force", is_flag=True, help="Wait for nobody: revoke the certificates that still need the old CA.")
+@click.option("--restarted", is_flag=True, help="The Go programs that the command has named were restarted.")
 @click.option("--yes", is_flag=True, help="Do not ask before the old CA is dropped.")
 @click.option(
     "--timeout", "timeout_s", type=Duration(), default="1m", show_default=True, help="How long to wait for others."
 )
 @connected
-async def rotate_ca(channel: Channel, force: bool, yes: bool, timeout_s: float) -> None:
+async def rotate_ca(channel: Channel, force: bool, restarted: bool, yes: bool, timeout_s: float) -> None:
     """Replace the cluster's CA without an outage.
 
     The old CA is dropped when all members and all known clients have the new one. Clients from `tkv login` get it
     within ten minutes of their next use; others run `tkv certs renew`, and connect again. If the command ends before
-    that, run it again to continue.
+    that, run it again to continue. Running programs that trust only the old CA can still verify the members
+    afterwards; the command says for how long, or else which ones to restart.
     """
     rotation = Rotation(
         channel,
@@ -275,7 +279,7 @@ async def rotate_ca(channel: Channel, force: bool, yes: bool, timeout_s: float) 
         timeout_s=timeout_s,
         confirm=_confirm if not yes and sys.stdin.isatty() else None,
     )
-    await rotation.run()
+    await rotation.run(are_restarted=restarted)
     click.echo("The CA was replaced.")
 
 
@@ -298,9 +302,9 @@ class Rotation:
         self._confirm = confirm
         self._printed: set[str] = set()
 
-    async def run(self) -> None:
+    async def run(self, *, are_restarted: bool = False) -> None:
         """Return when the old CA has been dropped. Raises CommandError if others still need it after the timeout."""
-        status = await _ask(self._channel, methods.ROTATE, pb.RotateRequest())
+        status = await _ask(self._channel, methods.ROTATE, pb.RotateRequest(are_restarted=are_restarted))
         status = await self._follow(status)
         while status.authority.stage != pb.STEADY:
             if self._confirm is not None:
@@ -308,6 +312,7 @@ class Rotation:
             finish = pb.RotateRequest(finishes=True, is_forced=self._is_forced)
             status = await _ask(self._channel, methods.ROTATE, finish)
             status = await self._follow(status)
+        self._print_news(_notes(status))
 
     async def _follow(self, status: pb.RegisterResponse) -> pb.RegisterResponse:
         """Follow the replacement until it has ended, or the cluster has to be told to drop the old CA."""
@@ -318,7 +323,8 @@ class Rotation:
         with live(self._print_news) as display:
             while status.authority.stage != pb.STEADY:
                 awaited = _awaited(status)
-                display([_STAGES[status.authority.stage], *(f"  waiting for {name}" for name in awaited)])
+                notes = _notes(status) if status.authority.stage == pb.CLIENTS else []
+                display([_STAGES[status.authority.stage], *(f"  waiting for {name}" for name in awaited), *notes])
                 if awaited and status.authority.stage != pb.TRUSTING:
                     await self._renew_own(status)
                 if self._has_to_decide(status):
@@ -327,7 +333,8 @@ class Rotation:
                     raise CommandError(
                         f"the old CA is still needed by {', '.join(awaited)}",
                         hint="a member has to run; a client has to run `tkv certs renew` and connect again, or be "
-                        "revoked; then run this command again",
+                        "revoked; then run this command again, with --restarted if you have restarted the Go programs "
+                        "that it names",
                     )
                 await deferLater(clock, _POLL_S)
                 self._channel.reconnect()  # with the files that were renewed meanwhile
@@ -362,6 +369,10 @@ class Rotation:
             if line not in self._printed:
                 self._printed.add(line)
                 click.echo(line)
+
+
+def _notes(status: pb.RegisterResponse) -> list[str]:
+    return [f"  {printable(each.encode())}" for each in status.notes]
 
 
 def _awaited(status: pb.RegisterResponse) -> list[str]:

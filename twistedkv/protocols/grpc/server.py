@@ -360,6 +360,7 @@ class GrpcServerConnection(ServerConnection[Request]):
         self.max_message_bytes = max_message_bytes
         self.log_failure = log_failure
         self.observer = observer
+        self.user_agent = b""  # of the first call that has one
         self._methods = methods
         self._peer = peer
         self._site = site
@@ -493,6 +494,7 @@ class GrpcServerConnection(ServerConnection[Request]):
             if self._site is not None and not is_grpc(fields):
                 return parse_plain(stream_id, all_fields, self._site, self._peer.secure)
             request = parse_request(stream_id, fields, self._methods)
+            self.user_agent = self.user_agent or dict(fields).get(b"user-agent", b"")
             if sum(len(name) + len(value) for name, value in fields) <= _REQUEST_BYTES:
                 if len(self._requests) >= _REQUESTS:
                     self._requests.clear()

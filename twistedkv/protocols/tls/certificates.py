@@ -20,6 +20,9 @@ if TYPE_CHECKING:
     from cryptography import x509
     from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKeyTypes
 
+OUR_AUTHORITY: Final = "twistedkv CA"  # is in the name of each CA of twistedkv
+
+_DIRECT_PATH: Final = 2  # certificates: that of a client, and that of its CA
 _PEM_CRL: Final = re.compile(rb"-----BEGIN X509 CRL-----.+?-----END X509 CRL-----", re.DOTALL)
 
 
@@ -97,6 +100,26 @@ CheckedContext.sslsocket_class = _CheckedSocket
 
 def _check(connection: ssl.SSLObject | ssl.SSLSocket) -> None:
     check_handshake(connection, getattr(connection.context, "rules", None))
+    if connection.server_side:
+        _check_issued_directly(connection)
+
+
+def _check_issued_directly(connection: ssl.SSLObject | ssl.SSLSocket) -> None:
+    """Refuse a client from an intermediate CA below a CA of twistedkv.
+
+    Our CAs allow intermediate ones only to cross-sign for servers. The register would not list the clients of one that
+    somebody has made with a stolen key.
+    """
+    if sys.version_info >= (3, 13):
+        has_certificate = connection.getpeercert(binary_form=True) is not None
+        path = connection.get_verified_chain() if has_certificate else []
+    else:  # the same method, before it became public
+        path = connection._sslobj.get_verified_chain() or ()  # type: ignore[union-attr]
+    if len(path) <= _DIRECT_PATH:
+        return
+    root = path[-1] if isinstance(path[-1], bytes) else ssl.PEM_cert_to_DER_cert(path[-1].public_bytes())
+    if OUR_AUTHORITY.encode() in root:
+        raise ssl.SSLCertVerificationError(1, "the certificate is from an intermediate CA, and not from the cluster's")
 
 
 def check_handshake(connection: ssl.SSLObject | ssl.SSLSocket, rules: CertificateRules | None) -> None:

@@ -16,10 +16,10 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.asymmetric.types import CertificateIssuerPrivateKeyTypes
 
-from twistedkv.protocols.tls.certificates import common_name
+from twistedkv.protocols.tls.certificates import OUR_AUTHORITY, common_name
 
 # Common names
-CA_NAME: Final = "twistedkv CA"  # the name of a CA that replaces another one begins with it
+CA_NAME: Final = OUR_AUTHORITY  # the name of a CA that replaces another one begins with it
 SERVER_NAME: Final = "twistedkv-server"
 PEER_NAME: Final = "twistedkv-peer"
 CLIENT_NAME: Final = "twistedkv-client"

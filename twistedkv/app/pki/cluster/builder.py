@@ -47,6 +47,7 @@ def build_certificates(
     contexts: Sequence[ReloadingContext[Any]],
     seen: SeenClients,
     connected_clients: Callable[[], Iterable[bytes]],
+    go_clients: Callable[[], Iterable[bytes]],
     renew: Callable[[], None],
     share: Callable[[], Awaitable[None]],
 ) -> ManagedCertificates:
@@ -57,6 +58,7 @@ def build_certificates(
         contexts: all of the member's TLS contexts.
         seen: the client ports tell it of each connection.
         connected_clients: returns the certificates of the open connections, in DER.
+        go_clients: the same for those of Go programs.
         renew: renews the member's certificates that are due.
         share: copies the CA to the database of a standby, if there is one.
     """
@@ -94,6 +96,7 @@ def build_certificates(
         others=others,
         seen=seen,
         connected_clients=connected_clients,
+        go_clients=go_clients,
         now=now,
     )
     duties = LeaderDuties(

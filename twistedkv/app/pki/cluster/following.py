@@ -14,6 +14,7 @@ from twistedkv.app.pki.cluster.clients import SeenClients
 from twistedkv.app.pki.cluster.others import OtherMembers
 from twistedkv.app.pki.cluster.ownfiles import OwnFiles
 from twistedkv.app.pki.cluster.records import RegisterWriter, authorities_of, described, for_one_entry, id_of
+from twistedkv.app.pki.cluster.rotation import go_programs
 from twistedkv.app.pki.cluster.trust import Trust
 from twistedkv.pb.certificates_pb2 import CLIENTS, TRUSTING, Authority, Issued, Progress, Record
 from twistedkv.protocols.tls.certificates import common_name
@@ -87,7 +88,7 @@ class OwnCertificates:
         current = self._register.authority
         if current.certificates != authority.certificates or current.stage != authority.stage:
             raise RegisterChangedError  # following the outdated record could delete the key of a newer CA
-        self._files.follow(authorities, authority.stage, self._now())
+        self._files.follow(authority, self._now())
         if self._files.can_renew:
             self._renew()  # the key may have just arrived, and the report that follows should have the new dates
         for context in self._contexts:
@@ -118,6 +119,7 @@ class Reporter:
 
     Args:
         connected_clients: returns the certificates of the open connections, in DER.
+        go_clients: the same for those of Go programs.
     """
 
     def __init__(
@@ -132,6 +134,7 @@ class Reporter:
         others: OtherMembers,
         seen: SeenClients,
         connected_clients: Callable[[], Iterable[bytes]],
+        go_clients: Callable[[], Iterable[bytes]],
         now: Callable[[], datetime],
     ) -> None:
         self._member_id = member_id
@@ -143,6 +146,7 @@ class Reporter:
         self._others = others
         self._seen = seen
         self._connected_clients = connected_clients
+        self._go_clients = go_clients
         self._now = now
 
     @property
@@ -193,6 +197,8 @@ class Reporter:
             stage=authority.stage,
             keys=[id_of(each) for each in self._files.certificates()],
             connected=self._connected_by_old(newest) if authority.stage == CLIENTS else (),
+            go_programs=go_programs(self._register, self._member_id, self._go_clients()),
+            sends_cross_certificates=True,
         )
 
     def _connected_by_old(self, newest: x509.Certificate) -> list[str]:

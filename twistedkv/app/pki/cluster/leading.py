@@ -19,7 +19,7 @@ from twisted.logger import Logger
 from twistedkv.app.pki.cluster.others import OtherMembers
 from twistedkv.app.pki.cluster.ownfiles import OwnFiles
 from twistedkv.app.pki.cluster.records import RegisterWriter, authorities_of
-from twistedkv.app.pki.cluster.rotation import next_stage
+from twistedkv.app.pki.cluster.rotation import cross_signing, next_stage
 from twistedkv.app.pki.cluster.trust import Trust, refusal
 from twistedkv.app.pki.files.signing import BACKDATE, Issuer, is_due
 from twistedkv.errors import KVError
@@ -150,7 +150,8 @@ class LeaderDuties:
         _log.info("replacing the CA by {name}", name=common_name(new.certificate))
 
     async def _advance(self, now: datetime) -> None:
-        records = next_stage(self._register, self._membership.listed(), self._others.connected(), now)
+        records = cross_signing(self._register.authority, self._files.keys())
+        records = records or next_stage(self._register, self._membership.listed(), self._others.connected(), now)
         if records:
             await self._writer.propose(records)
             stage = Stage.Name(self._register.authority.stage)
@@ -167,5 +168,6 @@ class LeaderDuties:
             certificates=[each.public_bytes(DER) for each in authorities],
             stage=TRUSTING if len(authorities) > 1 else STEADY,
             since=int(self._now().timestamp()),
+            predecessors=self._register.authority.predecessors,
         )
         await self._writer.propose([Record(authority=authority)])

@@ -7,14 +7,15 @@ from datetime import datetime
 
 from cryptography import x509
 
-from twistedkv.app.pki.cluster.rotation import signer_of
+from twistedkv.app.pki.cluster.records import authorities_of
+from twistedkv.app.pki.cluster.rotation import links_of, signer_of
 from twistedkv.app.pki.files.authority import issuers_among, trusted_authorities
 from twistedkv.app.pki.files.directory import parse_keys, read_certificate, read_keys
 from twistedkv.app.pki.files.issuing import reissue
 from twistedkv.app.pki.files.options import own_files, revoked_file, validity_days
 from twistedkv.app.pki.files.signing import Issuer
 from twistedkv.config.options import Config
-from twistedkv.pb.certificates_pb2 import Stage
+from twistedkv.pb.certificates_pb2 import Authority
 from twistedkv.privatefiles import replace_file
 from twistedkv.protocols.tls.issued import Key, is_our_authority, key_pem, with_authorities
 
@@ -72,17 +73,18 @@ class OwnFiles:
 
     # --- following the register ----------------------------------------------------------------------
 
-    def follow(self, authorities: Sequence[x509.Certificate], stage: Stage, now: datetime) -> None:
-        """Trust exactly these CAs of twistedkv, and get own certificates from those that ``stage`` prescribes."""
+    def follow(self, authority: Authority, now: datetime) -> None:
+        """Of the CAs of twistedkv, trust exactly the record's, and get certificates as its stage prescribes."""
         files = self._files
-        if self.authorities() != list(authorities):
+        authorities = authorities_of(authority)
+        if self.authorities() != authorities:
             # The keys come first. Once ca.crt is changed, a failed attempt to drop the old key would not be repeated.
             self._write_keys([each.key for each in issuers_among(authorities, self.keys())])
             replace_file(files.ca.certificate, with_authorities(files.ca.certificate.read_bytes(), authorities))
         for pair in files.leaves.values():
-            issuer = self.issuer(signer_of(authorities, stage, for_client=pair is files.client))
-            if issuer is not None:
-                reissue(pair, issuer, now=now, days=self._days)
+            issuer = self.issuer(signer_of(authorities, authority.stage, for_client=pair is files.client))
+            links = links_of(authority) if pair is files.server else []  # members read their CA file again
+            reissue(pair, issuer, links, now=now, days=self._days)
 
     def revoke(self, keys: Collection[str]) -> None:
         """Add the keys with these IDs to the file of revoked keys. Not even a restore takes a key out of it."""

@@ -9,26 +9,38 @@ clients renew, which gives them both CAs. Then members change their own certific
     CLIENTS   the new CA         the old CA         all members and known clients have it, and an administrator agrees
     SERVERS   the new CA         the new CA         all members have certificates from it
 
-Cross-signing would need no waiting. But our CAs allow no intermediate one, and Go also applies that to a CA's
-successor.
+etcd's Go client reads its certificate for each connection, but its CA file only once. So a running program looks
+renewed although it lacks the new CA. For such programs the old CA cross-signs the new one: see
+:mod:`~twistedkv.app.pki.files.crosssigning`. Where that is impossible, the stage CLIENTS also waits for all Go programs
+that have been connected, until an administrator says that they were restarted. No member can see that by itself.
 """
 
 from __future__ import annotations
 
-from collections.abc import Container, Sequence
+from collections.abc import Container, Iterable, Sequence
 from datetime import datetime, timedelta
-from typing import Final
 
 from cryptography import x509
 
 from twistedkv.app.pki.cluster.records import INVITATIONS, authorities_of, for_one_entry, id_of, in_fixed_order
+from twistedkv.app.pki.files.authority import issuers_among
+from twistedkv.app.pki.files.crosssigning import LAST_CALL, Link, allows_below, reach_of
 from twistedkv.app.pki.files.signing import LEAF_DAYS, date_of
-from twistedkv.pb.certificates_pb2 import CLIENTS, SERVERS, STEADY, TRUSTING, Authority, Issued, Record, Stage
+from twistedkv.pb.certificates_pb2 import (
+    CLIENTS,
+    SERVERS,
+    STEADY,
+    TRUSTING,
+    Authority,
+    Issued,
+    Predecessor,
+    Record,
+    Stage,
+)
 from twistedkv.protocols.tls.certificates import common_name
+from twistedkv.protocols.tls.issued import DER, Key
 from twistedkv.state.cluster.members import MemberInfo
 from twistedkv.state.cluster.register import Register, revocation
-
-LAST_CALL: Final = timedelta(days=45)  # before the old CA expires, it is dropped; the alerts begin at 30 days
 
 
 def signer_of(authorities: Sequence[x509.Certificate], stage: Stage, *, for_client: bool) -> x509.Certificate:
@@ -71,6 +83,8 @@ def waiting_for(
         for issued in _needing_old(register, now):
             what = "invitation" if issued.use in INVITATIONS else "certificate"
             waiting.append(f"{issued.name} ({what} {issued.key[:8]})")
+        for issued in _to_restart(register, members, now):
+            waiting.append(f"{issued.name} (Go program with certificate {issued.key[:8]}, to be restarted)")
     return waiting
 
 
@@ -92,7 +106,8 @@ def next_stage(
         return [_in_stage(authority, CLIENTS, now)]
     if authority.stage == CLIENTS:
         return _leave_clients(register, now)
-    only_new = Authority(certificates=authority.certificates[1:])
+    predecessors = _predecessors(authorities_of(authority)[-1], links_of(authority))
+    only_new = Authority(certificates=authority.certificates[1:], predecessors=predecessors)
     return [_in_stage(only_new, STEADY, now)]
 
 
@@ -127,3 +142,118 @@ def _needing_old(register: Register, now: datetime) -> list[Issued]:
         if is_of_client and is_valid and issued.issuer != newest_name:
             found.append(issued)
     return found
+
+
+# --- programs that trust only a replaced CA ----------------------------------------------------------
+
+
+def links_of(authority: Authority) -> list[Link]:
+    """The cross-certificates in the register's record, the latest one first."""
+    return [
+        Link(
+            authority=x509.load_der_x509_certificate(each.certificate),
+            cross_certificate=x509.load_der_x509_certificate(each.cross_certificate),
+        )
+        for each in authority.predecessors
+    ]
+
+
+def cross_signing(authority: Authority, keys: Sequence[Key]) -> list[Record]:
+    """The change with which the old CA cross-signs the new one; empty if it has done so, or cannot.
+
+    It is a change of its own, because a member without the old key or of an earlier release may create the new CA.
+    """
+    if authority.stage == STEADY:
+        return []
+    old, *_, new = authorities_of(authority)
+    links = links_of(authority)
+    issuers = issuers_among([old], keys)
+    if reach_of(new, links) or not issuers or not allows_below(old, 1):
+        return []
+    cross_certificate = issuers[0].cross_sign(new)
+    record = Record(authority=authority)  # a copy
+    del record.authority.predecessors[:]
+    record.authority.predecessors.add(
+        certificate=old.public_bytes(DER), cross_certificate=cross_certificate.public_bytes(DER)
+    )
+    record.authority.predecessors.extend(_predecessors(old, links))  # without that of a new CA that was given up
+    return [record]
+
+
+def go_programs(register: Register, member_id: int, connected: Iterable[bytes]) -> list[str]:
+    """The key IDs of the Go programs that a member has seen during this replacement.
+
+    A program stays in the list when it disconnects. It may only be waiting to connect again, with the same CAs.
+
+    Args:
+        connected: the certificates of the Go programs that are connected now, in DER.
+    """
+    if register.authority.stage not in (TRUSTING, CLIENTS):
+        return []
+    earlier = register.progress(member_id).go_programs
+    present = [id_of(x509.load_der_x509_certificate(each)) for each in for_one_entry(sorted(connected))]
+    return for_one_entry(dict.fromkeys([*earlier, *present]))
+
+
+def with_restarts(register: Register, members: Sequence[MemberInfo], now: datetime) -> Record:
+    """The change which records that the awaited Go programs were restarted.
+
+    That does not count for a program whose files have not been renewed, because it has read the old CA again.
+    """
+    record = Record(authority=register.authority)  # a copy
+    newest_name = common_name(authorities_of(register.authority)[-1])
+    renewed = [each.key for each in _to_restart(register, members, now) if each.issuer == newest_name]
+    record.authority.restarted.extend(renewed)
+    return record
+
+
+def notes_on_old_programs(register: Register, members: Sequence[MemberInfo], now: datetime) -> list[str]:
+    """Sentences that say for how long programs that trust only a replaced CA can connect, or why they cannot."""
+    authority = register.authority
+    if authority.stage == TRUSTING:  # the old CA may be about to cross-sign
+        return []
+    reach = reach_of(authorities_of(authority)[-1], links_of(authority), now)
+    notes = [
+        f'Programs that trust only the old CA "{common_name(each.link.authority)}" ({id_of(each.link.authority)[:8]}) '
+        f"can verify the members until {each.until:%Y-%m-%d}; restart them before then."
+        for each in reach
+    ]
+    if reach:
+        notes += [
+            f"They cannot verify {name_of(each)} until it is upgraded, because it runs an earlier release."
+            for each in _of_earlier_releases(register, members)
+        ]
+    elif authority.stage != STEADY:
+        notes.append(
+            "The old CA cannot cross-sign the new one, because it is from an earlier release or about to expire. "
+            "Restart each program that reads its CA file only once, after `tkv certs renew`."
+        )
+    return notes
+
+
+def _predecessors(authority: x509.Certificate, links: Sequence[Link]) -> list[Predecessor]:
+    """The records of the links that a CA still uses. Dates do not count, so that a wrong clock deletes none."""
+    return [
+        Predecessor(
+            certificate=each.link.authority.public_bytes(DER),
+            cross_certificate=each.link.cross_certificate.public_bytes(DER),
+        )
+        for each in reach_of(authority, links)
+    ]
+
+
+def _of_earlier_releases(register: Register, members: Sequence[MemberInfo]) -> list[MemberInfo]:
+    """The members that follow the register, but send no cross-certificates."""
+    following = [each for each in members if register.has_reported(each.id)]
+    return [each for each in following if not register.progress(each.id).sends_cross_certificates]
+
+
+def _to_restart(register: Register, members: Sequence[MemberInfo], now: datetime) -> list[Issued]:
+    """The certificates of the Go programs that may be unable to verify a member with a certificate from the new CA."""
+    authority = register.authority
+    is_cross_signed = bool(reach_of(authorities_of(authority)[-1], links_of(authority), now))
+    if is_cross_signed and not _of_earlier_releases(register, members):
+        return []
+    seen = {key for member in members for key in register.progress(member.id).go_programs}
+    found = [register.issued(key) for key in seen.difference(authority.restarted)]
+    return in_fixed_order(each for each in found if each is not None and not each.is_revoked)

@@ -21,7 +21,7 @@ from twistedkv.app.pki.cluster.invitations import Invitations
 from twistedkv.app.pki.cluster.keeper import Keeper
 from twistedkv.app.pki.cluster.others import OtherMembers
 from twistedkv.app.pki.cluster.records import RegisterWriter, described, for_one_entry, id_of, in_fixed_order
-from twistedkv.app.pki.cluster.rotation import name_of, waiting_for
+from twistedkv.app.pki.cluster.rotation import name_of, notes_on_old_programs, waiting_for, with_restarts
 from twistedkv.app.pki.cluster.trust import Trust, invalid, refusal
 from twistedkv.app.pki.files.signing import is_due, is_signed_by
 from twistedkv.errors import Code, RPCError
@@ -141,7 +141,11 @@ class CertificateService:
         request = pb.RotateRequest.FromString(call.message)
         self._check_administrator(call)
         await self._keeper.begin()
-        if not request.finishes and not request.is_forced:
+        if request.are_restarted:
+            if self._register.authority.stage == pb.STEADY:
+                raise refusal("the CA is not being replaced; run the command without --restarted to begin that")
+            await self._writer.propose([with_restarts(self._register, self._membership.listed(), self._now())])
+        elif not request.finishes and not request.is_forced:
             await self._others.check(self._others.outsiders())  # they would never trust the new CA
             await self._keeper.rotate()
         elif self._register.authority.stage != pb.STEADY:
@@ -209,6 +213,7 @@ class CertificateService:
             awaited = waiting_for(self._register, self._membership.listed(), self._others.connected(), self._now())
             response.authority.CopyFrom(self._register.authority)
             response.waiting_for.extend(awaited)
+            response.notes.extend(notes_on_old_programs(self._register, self._membership.listed(), self._now()))
             response.outsiders.extend(name_of(each) for each in self._others.outsiders())
         else:
             response.authority.certificates.extend(each.public_bytes(DER) for each in self._trust.authorities())

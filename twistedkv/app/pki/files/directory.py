@@ -81,6 +81,15 @@ def read_certificate(pair: Pair) -> x509.Certificate:
     return x509.load_pem_x509_certificate(pair.certificate.read_bytes())
 
 
+def read_chain(pair: Pair) -> list[x509.Certificate]:
+    """The certificates after the first one in the file, which a server sends with it.
+
+    Raises:
+        OSError, ValueError: the file is missing or damaged.
+    """
+    return x509.load_pem_x509_certificates(pair.certificate.read_bytes())[1:]
+
+
 def read_keys(pair: Pair) -> list[Key]:
     """The private keys in the file. That of a CA has two while the CA is replaced.
 

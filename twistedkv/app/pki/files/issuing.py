@@ -27,6 +27,7 @@ from twistedkv.app.pki.files.authority import (
     find_authority,
     trusted_authorities,
 )
+from twistedkv.app.pki.files.crosssigning import Link, reach_of
 from twistedkv.app.pki.files.directory import (
     CertificateFileError,
     Certificates,
@@ -34,6 +35,7 @@ from twistedkv.app.pki.files.directory import (
     make_home,
     own_key,
     read_certificate,
+    read_chain,
     read_keys,
 )
 from twistedkv.app.pki.files.signing import (
@@ -153,11 +155,19 @@ def renew_certificates(
     return replace(files, ca=replace(files.ca, key=source.key))
 
 
-def reissue(pair: Pair, issuer: Issuer, *, now: datetime, days: int) -> None:
-    """Replace one of a member's certificates by one from ``issuer``, unless it is from that CA."""
-    old = read_certificate(pair)
-    if not is_signed_by(old, issuer.certificate):
-        _write(pair, own_key(pair), issuer, name=common_name(old) or "", hosts=hosts_of(old), now=now, days=days)
+def reissue(pair: Pair, issuer: Issuer | None, links: Sequence[Link], *, now: datetime, days: int) -> None:
+    """Replace one of a member's certificates by one from ``issuer``, unless it is from that CA.
+
+    Args:
+        issuer: None keeps the certificate.
+        links: the file gets those of their cross-certificates that lead from the certificate to replaced CAs.
+    """
+    certificate = old = read_certificate(pair)
+    if issuer is not None and not is_signed_by(old, issuer.certificate):
+        certificate = issuer.issue(old.subject, own_key(pair).public_key(), now, days, hosts_of(old))
+    chain = [each.link.cross_certificate for each in reach_of(certificate, links, now)]
+    if certificate != old or chain != read_chain(pair):
+        replace_file(pair.certificate, _pem([certificate, *chain]))  # at once, so that no client misses the chain
 
 
 def given_certificates(directory: str | Path, hosts: Sequence[str], *, now: datetime) -> Certificates:
@@ -212,7 +222,20 @@ def _write(
     certificate = issuer.issue(subject_of(name), key.public_key(), now, days, () if name == CLIENT_NAME else hosts)
     if not pair.key.exists() or pair.key.read_bytes() != key_pem(key):
         replace_file(pair.key, key_pem(key))
-    replace_file(pair.certificate, certificate.public_bytes(PEM))
+    replace_file(pair.certificate, _pem([certificate, *_kept_chain(pair, certificate)]))
+
+
+def _kept_chain(pair: Pair, renewed: x509.Certificate) -> list[x509.Certificate]:
+    """The cross-certificates in the file, if they also fit the renewed certificate."""
+    try:
+        chain = read_chain(pair)
+    except (OSError, ValueError):
+        return []
+    return chain if chain and is_signed_by(renewed, chain[0]) else []
+
+
+def _pem(certificates: Sequence[x509.Certificate]) -> bytes:
+    return b"".join(each.public_bytes(PEM) for each in certificates)
 
 
 def _fault(

@@ -38,7 +38,7 @@ class Issuer:
 
     @classmethod
     def create(cls, name: str, now: datetime) -> Issuer:
-        """A new CA."""
+        """A new CA. Its path length has no limit, so that it can cross-sign its successor, and that one the next."""
         key = new_key()
         subject = subject_of(name)
         builder = _builder(subject, key.public_key(), now, timedelta(days=CA_DAYS))
@@ -66,6 +66,24 @@ class Issuer:
         """The certificate of an invitation. It has a single extension, because people copy it as part of a token."""
         builder = _builder(subject_of(INVITATION_NAME), public_key, now, life)
         builder = builder.add_extension(x509.ExtendedKeyUsage([CLIENT_AUTH]), critical=False)
+        return _signed(builder, self.certificate.subject, self.key)
+
+    def cross_sign(self, successor: x509.Certificate) -> x509.Certificate:
+        """A certificate for the name and the key of another CA, which is valid for as long as both CAs are."""
+        builder = (
+            x509.CertificateBuilder()
+            .subject_name(successor.subject)
+            .public_key(successor.public_key())
+            .serial_number(x509.random_serial_number())
+            .not_valid_before(min(successor.not_valid_before_utc, self.certificate.not_valid_after_utc))
+            .not_valid_after(min(successor.not_valid_after_utc, self.certificate.not_valid_after_utc))
+        )
+        for extension in successor.extensions:
+            if isinstance(extension.value, x509.SubjectKeyIdentifier | x509.BasicConstraints | x509.KeyUsage):
+                builder = builder.add_extension(extension.value, critical=extension.critical)
+        # Without this, a server that still trusts this CA would also accept the successor's clients.
+        builder = builder.add_extension(x509.ExtendedKeyUsage([SERVER_AUTH]), critical=False)
+        builder = builder.add_extension(self._key_identifier(), critical=False)
         return _signed(builder, self.certificate.subject, self.key)
 
     def _key_identifier(self) -> x509.AuthorityKeyIdentifier:
@@ -174,7 +192,7 @@ def _constrained(
     )
     return (
         builder.add_extension(x509.SubjectKeyIdentifier.from_public_key(public_key), critical=False)
-        .add_extension(x509.BasicConstraints(ca=is_ca, path_length=0 if is_ca else None), critical=True)
+        .add_extension(x509.BasicConstraints(ca=is_ca, path_length=None), critical=True)
         .add_extension(usage, critical=True)
     )
 
