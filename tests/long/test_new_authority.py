@@ -38,7 +38,7 @@ class NewAuthorityTests(ManagedCase):
         self.wait_until_dropped(self.old)
         self.check_writes()
         self.assertEqual(self.states("sleeper"), ["revoked"])
-        self.check_refused(sleeper, "unknown authority")
+        self.check_refused(sleeper, "rejected the client certificate")
 
     def test_killed_in_each_stage(self) -> None:
         """The replacement goes on where it was when all members were killed."""

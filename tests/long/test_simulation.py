@@ -143,6 +143,10 @@ class LackingSafeguardTests(SynchronousTestCase):
         """If a browser ends the check of connections, a revoked client stays."""
         self.assert_noticed("revocation-beside-browsers", "is revoked")
 
+    def test_cross_certificates(self) -> None:
+        """Without them, a program that has read only the first CA cannot connect after a replacement."""
+        self.assert_noticed("cross-certificates", "cannot verify")
+
     def test_handover(self) -> None:
         """A leader that is stuck holds up the cluster."""
         self.assert_noticed("handover", "no progress|does not expire")

@@ -17,7 +17,7 @@ from tests.simulation.actors.http.following import Poller, Streamer
 from tests.simulation.actors.http.guests import HTTPGuest
 from tests.simulation.actors.http.locking import Locker
 from tests.simulation.actors.leasing import Owner
-from tests.simulation.actors.oldprogram import OldProgram
+from tests.simulation.actors.oldprogram import Finisher, OldProgram
 from tests.simulation.actors.v2clients import V2Client
 from tests.simulation.actors.watching import SimulatedWatcher
 from tests.simulation.checks.buffers import check_buffers
@@ -67,7 +67,7 @@ class Cast:
         """Start those who change the cluster."""
         self._start(Administrator(self._world))
         if self._world.plan.certificates and self._world.random.random() < 0.5:
-            self._start(AuthorityChanger(self._world), OldProgram(self._world))
+            self._start(AuthorityChanger(self._world), Finisher(self._world), OldProgram(self._world))
 
     def redeem(self, invitation: Invitation, request: RedeemRequest) -> Deferred[RedeemResponse]:
         """Be the client of a machine that joins."""

@@ -6,11 +6,14 @@ import ssl
 from typing import Any
 
 from tests.simulation.actors.actor import Actor
+from tests.simulation.actors.certificates import PATIENCE_S
 from tests.simulation.actors.connection import Connection
 from tests.simulation.checks.truth import Violation
 from twistedkv.app.pki.files.crosssigning import LAST_CALL, MAX_CHAIN
 from twistedkv.app.pki.files.directory import Certificates, read_certificate, read_chain
 from twistedkv.errors import KVError
+from twistedkv.pb.certificates_pb2 import CLIENTS, ListRequest, RevokeRequest
+from twistedkv.pb.methods import LIST_CERTIFICATES, REVOKE
 from twistedkv.protocols.tls.contexts import TLSConfig
 
 
@@ -42,3 +45,18 @@ class OldProgram(Actor):
         connection.close()
         if chain:
             self.world.note("cross-signed", machine.member_id, len(chain))
+
+
+class Finisher(Actor):
+    """An administrator who revokes the guests that a new CA waits for. Otherwise few replacements would ever end."""
+
+    def __init__(self, world: Any) -> None:
+        super().__init__(world, pause_s=1.0)
+
+    async def act(self) -> None:
+        status = await self.ask(LIST_CERTIFICATES, ListRequest(), PATIENCE_S)
+        if status.authority.stage != CLIENTS:
+            return
+        names = {each.split()[0] for each in status.waiting_for if each.startswith("guest")}
+        for name in sorted(names):
+            await self.ask(REVOKE, RevokeRequest(name=name), PATIENCE_S)
