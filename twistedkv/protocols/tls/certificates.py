@@ -114,7 +114,7 @@ def _check_issued_directly(connection: ssl.SSLObject | ssl.SSLSocket) -> None:
         has_certificate = connection.getpeercert(binary_form=True) is not None
         path = connection.get_verified_chain() if has_certificate else []
     else:  # the same method, before it became public
-        path = connection._sslobj.get_verified_chain() or ()  # type: ignore[union-attr]
+        path = connection._sslobj.get_verified_chain() or []  # type: ignore[union-attr]
     if len(path) <= _DIRECT_PATH:
         return
     root = path[-1] if isinstance(path[-1], bytes) else ssl.PEM_cert_to_DER_cert(path[-1].public_bytes())
