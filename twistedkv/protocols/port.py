@@ -44,6 +44,7 @@ from twistedkv.protocols.sockets.transport import DirectTransport, ProtocolFacto
 from twistedkv.protocols.sockets.writebatch import WriteBatch
 from twistedkv.protocols.tls.detector import TLSDetector
 from twistedkv.protocols.tls.layer import HandshakeLimiter, ServerContext, TLSTransport
+from twistedkv.protocols.tls.refusals import HTTP1_REFUSAL
 from twistedkv.protocols.tls.revocation import RevocationWatch
 from twistedkv.reactor import Reactor
 
@@ -292,6 +293,7 @@ class HTTPPort:
         http1_factory: creates the protocol of an HTTP/1.1 connection.
         write_batch: flushes connections; shared with the code that responds to calls.
         outgoing: other connections that are closed if their certificate is revoked.
+        http1_refusal: the response to the holder of a revoked key.
     """
 
     def __init__(
@@ -301,12 +303,14 @@ class HTTPPort:
         http1_factory: Callable[[Peer], HTTP1Connection],
         write_batch: WriteBatch,
         outgoing: Collection[DirectTransport] = (),
+        http1_refusal: bytes = HTTP1_REFUSAL,
     ) -> None:
         self.reactor = reactor
         self.grpc_factory = grpc_factory
         self.http1_factory = http1_factory
         self.write_batch = write_batch
         self._outgoing = outgoing
+        self._http1_refusal = http1_refusal
         self.timers = PortTimers(reactor, write_batch)
         self.request_memory = RequestMemory()
         self._state = PortState.LISTENING
@@ -388,7 +392,13 @@ class HTTPPort:
             transport = DirectTransport(connection, self.reactor, self._closed, self._poller)
         else:
             transport = TLSTransport(
-                connection, self.reactor, context.wrap, self._handshakes, self._closed, poller=self._poller
+                connection,
+                self.reactor,
+                context.wrap,
+                self._handshakes,
+                self._closed,
+                poller=self._poller,
+                http1_refusal=self._http1_refusal,
             )
         self._open[transport] = connection
         return transport

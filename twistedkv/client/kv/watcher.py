@@ -47,7 +47,7 @@ class Watcher:
       restored, because revisions have another meaning then: the cluster has another ID, or a revision that is lower
       than the last one that was seen;
     - :class:`ConnectError` if no server could be reached at the start, and :class:`NotForLearnerError` if only
-      learners were. Later, the watch tries again until it succeeds;
+      learners were. Later, the watch tries again until it succeeds, or a server says that its certificate was revoked;
     - another :class:`KVError` if the server refuses the call.
     """
 

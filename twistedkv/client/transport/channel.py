@@ -16,7 +16,7 @@ from twisted.python.failure import Failure
 from twistedkv.client.methods import API_VERSION
 from twistedkv.client.transport.clock import steady
 from twistedkv.client.transport.connection import GrpcClient, SecuringContext, connect
-from twistedkv.client.transport.endpoints import ConnectError, Endpoint, SettingNames
+from twistedkv.client.transport.endpoints import CertificateRevokedError, ConnectError, Endpoint, SettingNames
 from twistedkv.client.transport.renewal import Renewal
 from twistedkv.client.transport.retry import SERVER_FAILED, WRONG_SERVER, has_done_nothing
 from twistedkv.client.transport.stream import StreamingCall
@@ -217,6 +217,8 @@ class Channel:
         """Return the error for a failed stream, after taking account of it for the next calls."""
         if self._closed:
             return _closed_error()
+        if isinstance(client.lost_reason, CertificateRevokedError):
+            return client.lost_reason
         error = error_of(Code(code), text)
         self.refused(error)
         if error.code == Code.UNAVAILABLE or has_done_nothing(error):

@@ -14,12 +14,13 @@ from twisted.internet.interfaces import IDelayedCall, IPushProducer, IStreamClie
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
-from twistedkv.client.transport.endpoints import Endpoint
+from twistedkv.client.transport.endpoints import CertificateRevokedError, Endpoint
 from twistedkv.errors import Code, RPCError
 from twistedkv.pb.methods import RANGE_STREAM, SNAPSHOT
 from twistedkv.protocols.grpc.client import ClientStream, GrpcClientConnection, Metadata, OnEnd, OnMessage, UnaryCall
 from twistedkv.protocols.sockets.writebatch import WriteBatch
 from twistedkv.protocols.tls.layer import ClientContext, open_connection
+from twistedkv.protocols.tls.refusals import HTTP2_REFUSAL
 
 if TYPE_CHECKING:
     from twistedkv.reactor import Reactor
@@ -151,6 +152,10 @@ class GrpcClient(protocol.Protocol):
             self._grpc.start(on_output=partial(self._write_batch.mark, self))
 
     def dataReceived(self, data: bytes) -> None:
+        if data == HTTP2_REFUSAL and not self.has_answered:
+            self.lost_reason = CertificateRevokedError(self._endpoint)
+            self.abort()
+            return
         self._last_data_s = self._reactor.seconds()
         with self._write_batch:
             self._grpc.receive(data, self._last_data_s)
@@ -158,7 +163,7 @@ class GrpcClient(protocol.Protocol):
 
     def connectionLost(self, reason: Failure = protocol.connectionDone) -> None:
         self.is_lost = True
-        self.lost_reason = reason.value
+        self.lost_reason = self.lost_reason or reason.value
         for timer in (self._next_check, self._closing):
             if timer is not None and timer.active():
                 timer.cancel()

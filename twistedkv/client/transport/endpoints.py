@@ -175,6 +175,15 @@ class ConnectError(KVError):
         return cls(endpoint, reason, permanent=True, missing="https")
 
 
+class CertificateRevokedError(ConnectError):
+    """The cluster has revoked the client's certificate. Neither another server nor another attempt would help."""
+
+    code = Code.UNAUTHENTICATED
+
+    def __init__(self, endpoint: Endpoint) -> None:
+        super().__init__(endpoint, "the client certificate was revoked; ask for a new invitation", permanent=True)
+
+
 # Codes of OpenSSL's X509_verify_cert_error_string(3)
 _EXPIRED: Final = 10
 _NOT_YET_VALID: Final = 9

@@ -35,6 +35,7 @@ from twistedkv.protocols.port import HTTPPort
 from twistedkv.protocols.rpc import Peer
 from twistedkv.protocols.sockets.writebatch import WriteBatch
 from twistedkv.protocols.tls.layer import ClientContext, ServerContext
+from twistedkv.protocols.tls.refusals import http1_refusal
 from twistedkv.raft.messages import Message
 from twistedkv.reactor import Reactor
 
@@ -86,7 +87,9 @@ class Peers:
         write_batch = WriteBatch(reactor)
         self._server = HTTP1Server(reactor, self._site, write_batch)
         self._server_tls = server_tls
-        self._port = HTTPPort(reactor, None, self.accept, write_batch, self._context.dialler.secured)
+        # The peer key of a member is revoked when the member is removed. This is etcd's response to such a member.
+        removed = http1_refusal("410 Gone", b"removed member\n", f"X-Etcd-Cluster-Id: {cluster_id:x}\r\n")
+        self._port = HTTPPort(reactor, None, self.accept, write_batch, self._context.dialler.secured, removed)
         self._remotes: dict[int, Pipeline] = {}
         self._ticking: IDelayedCall | None = None
         self._stopped = False

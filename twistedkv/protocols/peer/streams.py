@@ -245,6 +245,9 @@ class StreamReader:
         self._heard_s = self._dialler.reactor.seconds()
         self._status, self._error = head.status, b""
         self._incompatibility = incompatible(head.fields)
+        if head.status == 410 and self._identity.is_stranger(head.fields):  # a restored cluster has the same CA
+            self._status = 0  # so that the loss is reported
+            raise InvalidDataError(CLUSTER_ID_MISMATCH)
         if head.status != 200:
             return
         refusal = self._identity.refusal_of_answer(head.fields)

@@ -23,6 +23,10 @@ if TYPE_CHECKING:
 _PEM_CRL: Final = re.compile(rb"-----BEGIN X509 CRL-----.+?-----END X509 CRL-----", re.DOTALL)
 
 
+class RevokedKeyError(ssl.SSLCertVerificationError):
+    """The handshake is complete, but the other side has a revoked key."""
+
+
 class CertificateRules:
     """What the other side's certificates must comply with.
 
@@ -49,6 +53,10 @@ class CertificateRules:
         """These rules, with more revoked keys."""
         return CertificateRules(self._common_names, self._hosts, self._revoked, self._revoked_keys | keys)
 
+    def has_revoked_key(self, chain: Sequence[x509.Certificate]) -> bool:
+        """Whether the first of these certificates is for a revoked key."""
+        return bool(chain and self._revoked_keys) and key_id(chain[0].public_key()) in self._revoked_keys
+
     def violation(self, chain: Sequence[x509.Certificate]) -> str:
         """Why the other side is refused; empty if it is accepted.
 
@@ -59,7 +67,7 @@ class CertificateRules:
         for each in chain:
             if each.serial_number in self._revoked:
                 return f"the certificate {each.serial_number:x} was revoked"
-        if chain and self._revoked_keys and key_id(chain[0].public_key()) in self._revoked_keys:
+        if self.has_revoked_key(chain):
             return f"the certificate of {common_name(chain[0])!r} was revoked"
         if not (self._common_names or self._hosts):
             return ""
@@ -111,9 +119,13 @@ def check_handshake(connection: ssl.SSLObject | ssl.SSLSocket, rules: Certificat
     if not has_certificate and connection.context.verify_mode is ssl.CERT_OPTIONAL:
         return  # a browser; what it may do is checked later
     try:
-        violation = rules.violation(peer_chain(connection) if has_certificate else [])
+        chain = peer_chain(connection) if has_certificate else []
+        violation = rules.violation(chain)
+        is_revoked = bool(violation) and rules.has_revoked_key(chain)
     except ValueError as error:  # OpenSSL is less strict
-        violation = f"a certificate cannot be read: {error}"
+        raise ssl.SSLCertVerificationError(1, f"a certificate cannot be read: {error}") from error
+    if is_revoked:
+        raise RevokedKeyError(1, violation)
     if violation:
         raise ssl.SSLCertVerificationError(1, violation)
 

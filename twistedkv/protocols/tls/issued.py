@@ -12,11 +12,12 @@ from functools import lru_cache
 from typing import Final
 
 from cryptography import x509
+from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.asymmetric.types import CertificateIssuerPrivateKeyTypes
 
-from twistedkv.protocols.tls.certificates import common_name
+from twistedkv.protocols.tls.certificates import common_name, key_id
 
 # Common names
 CA_NAME: Final = "twistedkv CA"  # the name of a CA that replaces another one begins with it
@@ -67,6 +68,15 @@ def with_authorities(trusted: bytes, ours: Iterable[x509.Certificate]) -> bytes:
         return b"" if is_ours else block[0]
 
     return b"".join(each.public_bytes(PEM) for each in ours) + _PEM_CERTIFICATE.sub(kept, trusted)
+
+
+@lru_cache(maxsize=4096)
+def key_id_in(certificate: bytes) -> str:
+    """The ID of the key in a certificate, in DER; empty if there is no readable certificate."""
+    try:
+        return key_id(x509.load_der_x509_certificate(certificate).public_key())
+    except (ValueError, UnsupportedAlgorithm):
+        return ""
 
 
 @lru_cache(maxsize=4096)

@@ -32,6 +32,7 @@ from twistedkv.protocols.sockets.transport import CLOSING, MOVES, OPEN, WRITABLE
 from twistedkv.protocols.tls.certificates import (
     CertificateRules,
     CheckedContext,
+    RevokedKeyError,
     check_handshake,
     common_name,
     peer_chain,
@@ -44,6 +45,7 @@ from twistedkv.protocols.tls.contexts import (
     client_context,
     server_context,
 )
+from twistedkv.protocols.tls.refusals import HTTP2_REFUSAL, Enforcement
 
 if TYPE_CHECKING:  # slow to import, and seldom needed
     from cryptography import x509
@@ -156,6 +158,7 @@ class ServerContext(ReloadingContext[CheckedContext]):
 
     def __init__(self, config: TLSConfig, clock: IReactorTime, alpn: tuple[str, ...] = SERVER_ALPN) -> None:
         super().__init__(config, clock, partial(server_context, config, alpn))
+        self.enforcement = Enforcement(clock.seconds)
 
     def wrap(self, incoming: ssl.MemoryBIO, outgoing: ssl.MemoryBIO) -> ssl.SSLObject:
         """Create the server side of a new connection."""
@@ -222,6 +225,7 @@ class TLSTransport(DirectTransport):
         wrap: creates our side of the connection from two memory buffers.
         limiter: limits unfinished handshakes.
         ready: fires when ``inner`` is connected; fails if the handshake does.
+        http1_refusal: what a server sends to the holder of a revoked key, unless they have agreed on HTTP/2.
     """
 
     secure = True
@@ -236,8 +240,10 @@ class TLSTransport(DirectTransport):
         ready: Deferred[None] | None = None,
         handshake_timeout_s: float = HANDSHAKE_TIMEOUT_S,
         poller: Poller | None = None,
+        http1_refusal: bytes = b"",
     ) -> None:
         super().__init__(inner, clock, on_closed, poller)
+        self._http1_refusal = http1_refusal
         self._wrap = wrap
         self._limiter = limiter
         self._ready = ready
@@ -283,6 +289,9 @@ class TLSTransport(DirectTransport):
             _log.info("TLS handshake with {peer} failed: {error}", peer=self.getPeer(), error=error)
             self._handshake_over()
             self._refuse(error)
+            if isinstance(error, RevokedKeyError) and self._http1_refusal:
+                tls.write(HTTP2_REFUSAL if tls.selected_alpn_protocol() == "h2" else self._http1_refusal)
+                self._gently = True
             self._flush()  # sends the alert with the reason
             self._finish()
         else:

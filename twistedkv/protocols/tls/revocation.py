@@ -6,6 +6,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Final
 
+from twisted.internet.address import IPv4Address, IPv6Address
 from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 
@@ -13,6 +14,7 @@ from twistedkv.errors import StoppedError
 from twistedkv.protocols.tls.certificates import CertificateRules, foreign_issuer
 from twistedkv.protocols.tls.contexts import TLSConfig
 from twistedkv.protocols.tls.layer import ServerContext, TLSTransport
+from twistedkv.protocols.tls.refusals import Origin
 from twistedkv.slices import Steps
 from twistedkv.turns import Slicer
 from twistedkv.waiting.periodic import PeriodicTask
@@ -52,7 +54,14 @@ class RevocationWatch(PeriodicTask):
         """
         self._enforced = self._context.current().rules
         _check_issuer(self._context.config)
+        self._context.enforcement.add(self.check)
         super().startService()
+
+    def stopService(self) -> None:
+        """Stop watching."""
+        if self.running:
+            self._context.enforcement.remove(self.check)
+        super().stopService()
 
     async def check(self) -> None:
         """Close the connections that new rules refuse."""
@@ -60,18 +69,32 @@ class RevocationWatch(PeriodicTask):
         if rules is None or rules is self._enforced:
             return
         with suppress(StoppedError):  # the member is stopping, which closes all connections
-            await self._slicer.run(self._enforce(rules))
-        self._enforced = rules
+            has_spared = await self._slicer.run(self._enforce(rules))
+            if not has_spared:  # otherwise the next interval checks again
+                self._enforced = rules
         _check_issuer(self._context.config)
 
-    def _enforce(self, rules: CertificateRules) -> Steps[None]:
+    def _enforce(self, rules: CertificateRules) -> Steps[bool]:
+        """Returns whether a connection was spared."""
+        has_spared = False
         for connection in self._connections():
             try:
-                connection.enforce(rules)
+                if connection.certificate and self._context.enforcement.spares(_origin_of(connection)):
+                    has_spared = True
+                else:
+                    connection.enforce(rules)
             except Exception:  # its certificate may be a revoked one, and the other connections must still be checked
                 _log.failure("closing a connection whose certificate cannot be checked")
                 connection.abortConnection()
             yield
+        return has_spared
+
+
+def _origin_of(connection: TLSTransport) -> Origin:
+    address = connection.getPeer()
+    if isinstance(address, IPv4Address | IPv6Address):
+        return Origin(address.host, address.port, connection.certificate)
+    return Origin("", 0, connection.certificate)
 
 
 def _check_issuer(config: TLSConfig) -> None:

@@ -18,6 +18,7 @@ from tests.support.rest import STREAM, Event, Response, parse_events
 from twistedkv.errors import Code, KVError, RPCError
 from twistedkv.pb.kv_pb2 import KeyValue
 from twistedkv.protocols.http1.bodies import ChunkedBody
+from twistedkv.protocols.tls.refusals import HTTP1_REFUSAL
 
 _TROUBLES = (429, 500, 503, 507)  # any request may get these; the world checks that a 500 has a simulated cause
 _REFUSALS = ("unavailable", "too-many-requests", "no-space")  # the codes after which nothing was changed
@@ -115,6 +116,9 @@ class HTTPConnection(BaseConnection):
         headers = {name.lower(): value for name, _, value in (line.partition(": ") for line in lines)}
         length = int(headers.get("content-length", 0))
         if len(rest) < length:
+            return False
+        if self._unparsed == HTTP1_REFUSAL:  # it takes the place of a TLS alert, and waits for no request
+            self.close()
             return False
         if not self._requests:
             self._world.violate(Violation(f"{self.machine.name} sends a response without a request: {head!r}"))

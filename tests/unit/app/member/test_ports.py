@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from h2.connection import H2Connection
+from twisted.internet.defer import Deferred
 from twisted.internet.testing import MemoryReactorClock
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -28,6 +30,7 @@ from twistedkv.protocols.sockets.writebatch import WriteBatch
 from twistedkv.protocols.tls.contexts import TLSConfig
 from twistedkv.protocols.tls.issued import DER, PEM, key_pem
 from twistedkv.protocols.tls.layer import ClientContext, HandshakeLimiter, ServerContext, TLSTransport
+from twistedkv.protocols.tls.refusals import HTTP1_REFUSAL, HTTP2_REFUSAL, Origin
 from twistedkv.protocols.tls.revocation import INTERVAL_S
 
 METHODS = [each for each in vars(methods).values() if isinstance(each, methods.Method)]
@@ -114,7 +117,7 @@ class CertificateTests(SynchronousTestCase):
         self.assertTrue(self.send(self.made.peer, PUT)[0].received)
         self.files.revoke([id_of(read_certificate(self.made.peer))])
         self.reactor.advance(INTERVAL_S)
-        self.assertEqual(self.send(self.made.peer, PUT)[0].received, b"")
+        self.assertEqual(self.send(self.made.peer, PUT)[0].received, HTTP1_REFUSAL)
 
     def test_revoked_key(self) -> None:
         """A revocation closes the connections of a key, refuses its later certificates, and is never taken back."""
@@ -128,16 +131,17 @@ class CertificateTests(SynchronousTestCase):
         self.assertEqual([len(client.lost) for client, _ in connections], [1, 0])
         self.assertEqual(self.ports.certificates(), {read_certificate(ann).public_bytes(DER)})
         renew_certificates(self.home)
-        self.assertEqual([bool(self.send(each, PUT)[0].received) for each in (self.made.client, ann)], [False, True])
+        self.assertEqual([self.is_served(each) for each in (self.made.client, ann)], [False, True])
 
     def revoke(self, pair: Pair, *connections: tuple[Recorder, Wire]) -> list[bool]:
         """Revoke a key as a member does. Returns for each connection whether it is closed after the next check."""
         self.files.revoke([id_of(read_certificate(pair))])
         self.ports._tls.revoke([id_of(read_certificate(pair))])
         self.reactor.advance(INTERVAL_S)
-        for _, wire in connections:
-            wire.pump()
-        return [bool(client.lost) for client, _ in connections]
+        return _closed(connections)
+
+    def is_served(self, pair: Pair | None) -> bool:
+        return self.send(pair, PUT)[0].received not in (b"", HTTP1_REFUSAL)
 
     def test_revocations_beside_a_browser(self) -> None:
         """Browsers without a certificate neither hinder revocations nor suffer from them."""
@@ -146,7 +150,7 @@ class CertificateTests(SynchronousTestCase):
         connections = [self.send(each, PUT) for each in (None, ann, bob)]
         self.assertEqual(self.revoke(ann, *connections), [False, True, False])
         self.assertEqual(self.revoke(bob, *connections), [False, True, True])
-        self.assertEqual([bool(self.send(each, PUT)[0].received) for each in (None, ann)], [True, False])
+        self.assertEqual([self.is_served(each) for each in (None, ann)], [True, False])
 
     def test_connection_that_cannot_be_checked(self) -> None:
         """A connection whose check fails is closed. The others are checked, now and after later revocations."""
@@ -164,10 +168,38 @@ class CertificateTests(SynchronousTestCase):
         connections = [self.send(each, PUT) for each in (self.made.client, ann)]
         self.made.server.key.write_text("half written")
         self.assertEqual(self.revoke(ann, *connections), [False, True])
-        self.assertEqual(self.send(ann, PUT)[0].received, b"")
+        self.assertFalse(self.is_served(ann))
 
     def test_revoked_key_without_the_file(self) -> None:
         """A member that cannot write the file of revoked keys refuses them nevertheless."""
         ann = issue_user_certificate(self.home, "ann")
         self.ports._tls.revoke([id_of(read_certificate(ann))])
-        self.assertEqual([bool(self.send(each, PUT)[0].received) for each in (self.made.client, ann)], [True, False])
+        self.assertEqual([self.is_served(each) for each in (self.made.client, ann)], [True, False])
+
+    def test_refusal(self) -> None:
+        """The holder of a revoked key is told so in its protocol, and its request is not read."""
+        self.revoke(self.made.client)
+        answers = [self.send(self.made.client, PUT, alpn)[0].received for alpn in ("http/1.1", "h2")]
+        self.assertEqual((answers, self.called, self.seen), ([HTTP1_REFUSAL, HTTP2_REFUSAL], [], []))
+
+    def test_enforced_at_once(self) -> None:
+        """The ports can be told to close connections now. A spared one is closed by a later check."""
+        ann = issue_user_certificate(self.home, "ann")
+        connections = [self.send(each, PUT) for each in (self.made.client, ann)]
+        _, wire = connections[0]
+        context, address = self.ports._tls, wire.server.protocol.getPeer()
+        host, port = getattr(address, "host", ""), getattr(address, "port", 0)
+        context.revoke([id_of(read_certificate(each)) for each in (self.made.client, ann)])
+        with context.enforcement.sparing(Origin(host, port, wire.server.protocol.certificate)):
+            self.successResultOf(Deferred.fromCoroutine(context.enforcement.run()))
+            self.assertEqual(_closed(connections), [False, True])
+            self.reactor.advance(INTERVAL_S)
+        self.assertEqual(_closed(connections), [False, True])
+        self.reactor.advance(INTERVAL_S)
+        self.assertEqual(_closed(connections), [True, True])
+
+
+def _closed(connections: Sequence[tuple[Recorder, Wire]]) -> list[bool]:
+    for _, wire in connections:
+        wire.pump()
+    return [bool(client.lost) for client, _ in connections]
