@@ -16,10 +16,12 @@ from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from google.protobuf.message import Message
 from twisted.internet.defer import Deferred, fail, succeed
+from twisted.internet.error import ConnectionRefusedError
 
 from tests.support.calls import RecordedCall
 from tests.support.station import Station
 from tests.support.wires import WiredCase
+from twistedkv.api.services.auth import DeleteUser
 from twistedkv.app.member.certificates import CertificatesService
 from twistedkv.app.pki.cluster.builder import build_certificates
 from twistedkv.app.pki.cluster.clients import SeenClients
@@ -111,6 +113,7 @@ class KeeperCase(WiredCase):
         self.sites: dict[int, PeerSite] = {}
         self.responses: list[bytes] = []
         self.methods: dict[int, dict[str, ServerMethod]] = {}
+        self.deleters: dict[int, DeleteUser] = {}
         self._renewers: dict[int, CertificatesService] = {}
         self.ca = ensure_certificates(self.directory / "ca", (), now=BEGIN).ca
         self.first_issuer = existing_issuer(self.ca, BEGIN)
@@ -151,10 +154,12 @@ class KeeperCase(WiredCase):
         member.host = replace(member.host, wall_s=platform.wall_s)
         end = self.wires.ends[me]
 
-        def ask(other: int, method: str, path: str, **_: Any) -> Deferred[Reply]:
+        def ask(other: int, method: str, path: str, body: bytes = b"", **_: Any) -> Deferred[Reply]:
+            if other not in self.wires.ends:
+                return fail(ConnectionRefusedError())
             if not self.wires.reaches(me, other):
                 return fail(ConnectionError("nobody answers"))
-            return self.sites[other].answer(method, path, b"").addCallback(lambda it: Reply(it.status, {}, it.body))
+            return self.sites[other].answer(method, path, body).addCallback(lambda it: Reply(it.status, {}, it.body))
 
         self.patch(end, "ask", ask)
         self.files[me] = OwnFiles(member.config)
@@ -174,6 +179,8 @@ class KeeperCase(WiredCase):
         )
         self.sites[me] = PeerSite()
         managed.others.serve(self.sites[me])
+        managed.confirmations.serve(self.sites[me])
+        self.deleters[me] = managed.delete_user
         self.methods[me] = {each.path.rpartition("/")[2]: each for each in managed.methods}
         keeper = self.keepers[me] = managed.keeper
         member.requests.reads.when_readable(keeper.startService, lambda _: keeper.startService())

@@ -161,6 +161,7 @@ class ServingMember:
             reconfiguration=self.reconfiguration,
             tokens=self.tokens,
             certificates=certificates.methods,
+            delete_user=certificates.delete_user,
             find_authors=find_authors,
         )
         self._interceptor = Interceptor(table, member, self.access, clock.callLater, 1.0, _raise)

@@ -24,7 +24,7 @@ from twisted.internet.interfaces import IDelayedCall
 from twistedkv.errors import AuthFailedError, InvalidAuthTokenError, KVError, UserEmptyError
 from twistedkv.pb.methods import Access
 from twistedkv.protocols.rpc import Call, Handler, Login, Peer, ServerMethod
-from twistedkv.protocols.tls.issued import names_its_user
+from twistedkv.protocols.tls.issued import key_id_in, names_its_user
 from twistedkv.server.auth.earlycalls import EarlyCalls, WhenApplied
 from twistedkv.server.auth.tokens import Tokens
 from twistedkv.server.core.reads import ReadIndexQueue
@@ -112,6 +112,11 @@ class AccessControl:
         elif not call.caller.user and access is not Access.OPTIONAL:
             raise UserEmptyError
 
+    def is_revoked(self, peer: Peer) -> bool:
+        """Whether a client's key is revoked. Until its connection is closed, it must not pass for a later user."""
+        revoked = self.applier.register.revoked
+        return bool(revoked) and key_id_in(peer.certificate) in revoked
+
     def _admit_and_handle(self, handler: Handler, call: Call) -> None:
         try:
             self.admit(call)
@@ -145,7 +150,8 @@ class AccessControl:
                 raise InvalidAuthTokenError
             return self._remember(credentials, caller)
         peer = call.peer
-        user = peer.user or (peer.common_name if self.by_certificate or names_its_user(peer.certificate) else None)
+        is_named = self.by_certificate or names_its_user(peer.certificate)
+        user = peer.user or (peer.common_name if is_named and not self.is_revoked(peer) else None)
         return self._remember(call.peer, Caller(user, self._store.revision)) if user else NOBODY
 
     def _remember(self, credentials: str | Login | Peer, caller: Caller) -> Caller:

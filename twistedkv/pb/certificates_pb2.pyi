@@ -203,16 +203,40 @@ class AdoptRequest(_message.Message):
     private_key: bytes
     def __init__(self, private_key: _Optional[bytes] = ...) -> None: ...
 
+class Confirmation(_message.Message):
+    __slots__ = ("member", "outcome", "client_urls")
+    class Outcome(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+        __slots__ = ()
+        NO_ANSWER: _ClassVar[Confirmation.Outcome]
+        CONFIRMED: _ClassVar[Confirmation.Outcome]
+        PORT_CLOSED: _ClassVar[Confirmation.Outcome]
+        EARLIER_RELEASE: _ClassVar[Confirmation.Outcome]
+        NOT_FOLLOWING: _ClassVar[Confirmation.Outcome]
+    NO_ANSWER: Confirmation.Outcome
+    CONFIRMED: Confirmation.Outcome
+    PORT_CLOSED: Confirmation.Outcome
+    EARLIER_RELEASE: Confirmation.Outcome
+    NOT_FOLLOWING: Confirmation.Outcome
+    MEMBER_FIELD_NUMBER: _ClassVar[int]
+    OUTCOME_FIELD_NUMBER: _ClassVar[int]
+    CLIENT_URLS_FIELD_NUMBER: _ClassVar[int]
+    member: str
+    outcome: Confirmation.Outcome
+    client_urls: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, member: _Optional[str] = ..., outcome: _Optional[_Union[Confirmation.Outcome, str]] = ..., client_urls: _Optional[_Iterable[str]] = ...) -> None: ...
+
 class RegisterResponse(_message.Message):
-    __slots__ = ("header", "authority", "issued", "waiting_for", "outsiders")
+    __slots__ = ("header", "authority", "issued", "waiting_for", "outsiders", "confirmations")
     HEADER_FIELD_NUMBER: _ClassVar[int]
     AUTHORITY_FIELD_NUMBER: _ClassVar[int]
     ISSUED_FIELD_NUMBER: _ClassVar[int]
     WAITING_FOR_FIELD_NUMBER: _ClassVar[int]
     OUTSIDERS_FIELD_NUMBER: _ClassVar[int]
+    CONFIRMATIONS_FIELD_NUMBER: _ClassVar[int]
     header: _rpc_pb2.ResponseHeader
     authority: Authority
     issued: _containers.RepeatedCompositeFieldContainer[Issued]
     waiting_for: _containers.RepeatedScalarFieldContainer[str]
     outsiders: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, header: _Optional[_Union[_rpc_pb2.ResponseHeader, _Mapping]] = ..., authority: _Optional[_Union[Authority, _Mapping]] = ..., issued: _Optional[_Iterable[_Union[Issued, _Mapping]]] = ..., waiting_for: _Optional[_Iterable[str]] = ..., outsiders: _Optional[_Iterable[str]] = ...) -> None: ...
+    confirmations: _containers.RepeatedCompositeFieldContainer[Confirmation]
+    def __init__(self, header: _Optional[_Union[_rpc_pb2.ResponseHeader, _Mapping]] = ..., authority: _Optional[_Union[Authority, _Mapping]] = ..., issued: _Optional[_Iterable[_Union[Issued, _Mapping]]] = ..., waiting_for: _Optional[_Iterable[str]] = ..., outsiders: _Optional[_Iterable[str]] = ..., confirmations: _Optional[_Iterable[_Union[Confirmation, _Mapping]]] = ...) -> None: ...

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import os
+import shutil
 import signal
 import ssl
 import subprocess
@@ -33,7 +34,7 @@ from tests.support.servers.processes import HANG_S, EtcdProcess, ServerFailed, T
 from twistedkv.app.main import run as run_member
 from twistedkv.app.pki.files.directory import Certificates, own_key, read_certificate
 from twistedkv.app.pki.files.signing import Issuer
-from twistedkv.client import BlockingClient, Client
+from twistedkv.client import BlockingClient, Client, ConnectError
 from twistedkv.client.transport.renewal import check_file
 from twistedkv.config.invitations import Token
 from twistedkv.protocols.tls.issued import DER, PEM
@@ -365,7 +366,30 @@ class ClientTests(_Case):
             self.assertEqual([_is_served(each) for each in doors(member)], [False] * 3)
             self.assertTrue(_is_served(self.connect(member.port, other)))
         self.assertRegex(self.admin("certs", "list"), "shop.*revoked")
-        self.assert_fails(self.attempt("--profile=shop", "get", "k"), "revoked")
+        self.assert_fails(self.attempt("--profile=shop", "get", "k"), "was revoked")
+        ended = gone.run_to_end()
+        self.assertEqual(ended.returncode, 0)
+        self.assertRegex(ended.stderr, r"(?m)^twistedkv: .*permanently removed")
+
+    def test_revoking_own_and_deleting(self) -> None:
+        """A member's client.crt revokes itself, and a deleted user's watch and commands are told why they end."""
+        url, files = f"https://{self.found().address}", self.login("shop")
+        leaked = shutil.copytree(self.first.pki, self.directory / "leaked")
+        self.admin("certs", "revoke", str(leaked / "client.crt"))
+        self.assert_fails(self.attempt(f"--endpoints={url}", *_flags(leaked), "get", "k"), "was revoked")
+        tls: Any = {"ca_file": files / "ca.crt", "cert_file": files / "client.crt", "key_file": files / "client.key"}
+
+        async def watch() -> None:
+            async with Client(url, **tls) as kv, kv.watch("k") as changes:
+                each_change = aiter(changes)
+                await kv.put("k", "v")
+                await anext(each_change)
+                self.admin("user", "delete", "shop")
+                await anext(each_change)
+
+        error = self.assertRaises(ConnectError, asyncio.run, asyncio.wait_for(watch(), HANG_S))
+        self.assertIn("was revoked", error.text)
+        self.assert_fails(self.attempt("--profile=shop", "watch", "k"), "was revoked")
 
 
 def _is_served(connection: HTTPSConnection) -> bool:

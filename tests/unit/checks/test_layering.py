@@ -23,7 +23,7 @@ ORDER = {
     "twistedkv.app.pki": "files cluster",
     "twistedkv.app.pki.files": "signing directory authority issuing options",
     "twistedkv.app.pki.cluster": "records rotation ownfiles trust others clients following leading keeper invitations "
-    "service joining builder",
+    "revoking service joining builder",
 }
 PURE = "errors slices gocompat pb raft state storage.mvcc protocols.http protocols.http1 protocols.http2 protocols.grpc"
 _IMPURE = {"twisted", "sqlalchemy", "ssl", "OpenSSL", "os", "time", "socket", "threading", "random"}

@@ -9,9 +9,10 @@ Source: etcd ``server/etcdserver/v3_server.go``.
 from __future__ import annotations
 
 import base64
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from typing import Final
+from functools import partial
+from typing import Final, Protocol
 
 from google.protobuf.message import Message
 from twisted.internet.defer import Deferred
@@ -21,7 +22,7 @@ from twistedkv.errors import AuthFailedError, AuthNotEnabledError, NoPasswordErr
 from twistedkv.pb import methods as api
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.raft_internal_pb2 import InternalAuthenticateRequest, InternalRaftRequest
-from twistedkv.protocols.rpc import Call, ServerMethod
+from twistedkv.protocols.rpc import Call, Peer, ServerMethod
 from twistedkv.server.auth.passwords import Passwords
 from twistedkv.server.auth.tokens import Tokens
 from twistedkv.server.core.proposals import Proposer
@@ -30,7 +31,7 @@ from twistedkv.state.auth.caller import Caller, header_of
 
 _CHANGES: Final = (
     *(api.AUTH_ENABLE, api.AUTH_DISABLE),
-    *(api.USER_ADD, api.USER_DELETE, api.USER_CHANGE_PASSWORD, api.USER_GRANT_ROLE, api.USER_REVOKE_ROLE),
+    *(api.USER_ADD, api.USER_CHANGE_PASSWORD, api.USER_GRANT_ROLE, api.USER_REVOKE_ROLE),
     *(api.ROLE_ADD, api.ROLE_DELETE, api.ROLE_GRANT_PERMISSION, api.ROLE_REVOKE_PERMISSION),
 )
 _QUESTIONS: Final = (api.AUTH_STATUS, api.USER_LIST, api.ROLE_LIST, api.USER_GET, api.ROLE_GET)
@@ -38,11 +39,21 @@ _QUESTIONS: Final = (api.AUTH_STATUS, api.USER_LIST, api.ROLE_LIST, api.USER_GET
 _FIELDS: Final = {field.message_type: field.name for field in InternalRaftRequest.DESCRIPTOR.fields}
 
 
+class DeleteUser(Protocol):
+    """Revokes the certificates and invitations of a user, and deletes the user."""
+
+    async def __call__(
+        self, name: str, caller: Peer, check: Callable[[], None], delete: Callable[[], Awaitable[bytes]]
+    ) -> bytes:
+        """Returns the result of ``delete``. ``check`` raises a KVError if the deletion would be refused."""
+
+
 @dataclass(kw_only=True, eq=False)
 class AuthService:
     """All methods of the service."""
 
     applier: Applier
+    delete_user: DeleteUser
     headers: ResponseHeaders
     passwords: Passwords
     proposer: Proposer
@@ -57,6 +68,7 @@ class AuthService:
         return [
             ServerMethod(api.AUTHENTICATE, replying(self._authenticate)),
             *(ServerMethod(method, replying(self._change)) for method in _CHANGES),
+            ServerMethod(api.USER_DELETE, replying(self._delete_user, to_the_end=True)),
             *(ServerMethod(method, replying(self._ask)) for method in _QUESTIONS),
         ]
 
@@ -65,6 +77,16 @@ class AuthService:
         if isinstance(request, (pb.AuthUserAddRequest, pb.AuthUserChangePasswordRequest)):
             await self._hash_password(request)
         return await self.proposer.propose_request(_entry(request, call.caller))
+
+    async def _delete_user(self, call: Call) -> bytes:
+        request = pb.AuthUserDeleteRequest.FromString(call.message)
+        entry = _entry(request, call.caller)
+
+        def check() -> None:
+            self.applier.checks.entry(entry)
+            self._store.check_deletable(request.name)
+
+        return await self.delete_user(request.name, call.peer, check, partial(self.proposer.propose_request, entry))
 
     async def _hash_password(self, request: pb.AuthUserAddRequest | pb.AuthUserChangePasswordRequest) -> None:
         """Replace the password of a request by its hash."""

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable
 from functools import partial
 
 from twistedkv.api.access import AccessControl, Identify
-from twistedkv.api.services.auth import AuthService
+from twistedkv.api.services.auth import AuthService, DeleteUser
 from twistedkv.api.services.cluster import ClusterService
 from twistedkv.api.services.coordination.election import election_methods
 from twistedkv.api.services.coordination.innercalls import KeyServices
@@ -98,6 +98,7 @@ def all_methods(
     reconfiguration: Reconfiguration,
     tokens: Tokens,
     certificates: Iterable[ServerMethod],
+    delete_user: DeleteUser,
     find_authors: FindAuthors | None = None,
 ) -> MethodTable:
     """All methods that a member serves. Those for ``certificates`` work on its files, so the caller creates them."""
@@ -109,6 +110,7 @@ def all_methods(
     )
     auth = AuthService(
         applier=applier,
+        delete_user=delete_user,
         proposer=requests.proposer,
         headers=headers,
         until_readable=readable,

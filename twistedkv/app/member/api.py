@@ -17,6 +17,7 @@ from twistedkv.api.http.health import MemberHealth
 from twistedkv.api.http.site import AccessRules, HTTPSite
 from twistedkv.api.interceptor import Interceptor
 from twistedkv.api.rest.builder import RestAPI
+from twistedkv.api.services.auth import DeleteUser
 from twistedkv.api.services.builder import all_methods
 from twistedkv.api.services.history import FindAuthors
 from twistedkv.api.v2.site import v2_site
@@ -56,6 +57,7 @@ class ClientPortsService(Service):
         audit: Audit | None,
         find_authors: FindAuthors | None,
         certificates: list[ServerMethod],
+        delete_user: DeleteUser,
     ) -> None:
         config, reactor = member.config, platform.reactor
         self.ports = ports
@@ -83,6 +85,7 @@ class ClientPortsService(Service):
             reconfiguration=reconfiguration,
             tokens=tokens,
             certificates=certificates,
+            delete_user=delete_user,
             find_authors=find_authors,
         )
         self._observer: CallObserver = audit or member.metrics

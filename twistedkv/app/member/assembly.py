@@ -218,6 +218,7 @@ class _Assembly:
         applier = member.state.applier
         site = peer_site(member, self._reconfiguration)
         self._managed.others.serve(site)
+        self._managed.confirmations.serve(site)
         tree.add("peer-port", PeerPortService(config, self._peers, site.answer, storage.remotes))
         if config.log_in_storage:
             last_index = LastIndex(config.data_dir, lambda: applier.applied_index, storage.worker, self._reactor)
@@ -264,6 +265,7 @@ class _Assembly:
             audit=audit,
             find_authors=find_authors,
             certificates=self._managed.methods,
+            delete_user=self._managed.delete_user,
         )
         tree.add("client-ports", clients)
         tree.add("leadership", LeadershipService(member))  # after the ports, which serve clients during a transfer

@@ -99,7 +99,8 @@ class MemberLogin:
 
     def _user_of(self, peer: Peer) -> str:
         """The user that the browser's certificate names."""
-        return (peer.common_name or "") if self._access.enabled and self._access.by_certificate else ""
+        is_named = self._access.enabled and self._access.by_certificate and not self._access.is_revoked(peer)
+        return (peer.common_name or "") if is_named else ""
 
     def _channel(
         self, browser: Peer, tls: TLSConfig, *, certified: str = "", user: str = "", password: str = ""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import asdict, astuple, dataclass
 from datetime import UTC, datetime
@@ -30,13 +30,19 @@ from twistedkv.pb.rpc_pb2 import AuthUserAddRequest
 if TYPE_CHECKING:  # slow to import
     from twistedkv.client.transport.channel import Channel
 
-_TIMEOUT_S: Final = 20.0  # the first command waits for all members
+_TIMEOUT_S: Final = 30.0  # the first command and a revocation wait for all members
 _POLL_S: Final = 0.5
 _MAX_NAMES: Final = 20
 _STAGES: Final = {
     pb.TRUSTING: "Step 1 of 3: the members get the new CA.",
     pb.CLIENTS: "Step 2 of 3: the clients get the new CA, and certificates from it.",
     pb.SERVERS: "Step 3 of 3: the members get certificates from the new CA, and drop the old one.",
+}
+_UNCONFIRMED: Final = {
+    pb.Confirmation.NO_ANSWER: "it does not answer, or cannot catch up",
+    pb.Confirmation.PORT_CLOSED: "its peer port is closed, but it may be running",
+    pb.Confirmation.EARLIER_RELEASE: "it runs etcd or an earlier release",
+    pb.Confirmation.NOT_FOLLOWING: "it does not manage certificates with the others",
 }
 _KINDS: Final = {
     pb.Issued.CLIENT: "client",
@@ -141,9 +147,20 @@ async def invite_user(channel: Channel, name: str) -> None:
                 methods.USER_ADD, AuthUserAddRequest(name=name, options=UserAddOptions(no_password=True))
             )
             _say(f"Created the user {name}, without roles.")
+            await _warn_of_earlier_certificates(channel, name)
     is_local = all(Endpoint.parse(each).host in LOOPBACK_HOSTS for each in invitation.endpoints)
     where = "on this machine, because the cluster listens only on loopback" if is_local else f"where {name} works"
     _show_line(invitation, "tkv login {}", where)
+
+
+async def _warn_of_earlier_certificates(channel: Channel, name: str) -> None:
+    """A new user has certificates if they were made by hand, or if an earlier release has deleted its namesake."""
+    now_s = datetime.now(UTC).timestamp()
+    with suppress(KVError):  # the invitation has to be printed in any case
+        for each in (await channel.unary(methods.LIST_CERTIFICATES, pb.ListRequest())).issued:
+            is_of_user = each.name == name and each.use == pb.Issued.CLIENT and not each.member
+            if is_of_user and not each.is_revoked and each.expires > now_s:
+                _say(f"Warning: an earlier certificate has this name; `tkv certs revoke {each.key[:8]}` shuts it out.")
 
 
 @click.command("list", cls=Command, example="certs list")
@@ -216,11 +233,12 @@ def _warn_of_outsiders(response: pb.RegisterResponse) -> None:
 @click.argument("name", metavar="NAME|ID|FILE")
 @connected
 async def revoke(channel: Channel, name: str) -> None:
-    """Revoke certificates on all members, and close their connections.
+    """Revoke certificates, and wait until each member refuses them and has closed their connections.
 
-    NAME stands for all certificates and invitations of a user, and an ID from `certs list` for one of them. A FILE
-    that ends with .crt or .pem is for a certificate that is not listed. A revocation cannot be undone; invite the user
-    again. `member remove` revokes the certificates of a member.
+    NAME stands for all certificates and invitations of a user, and an ID from `certs list` or a FILE that ends with
+    .crt or .pem for one certificate. A member whose client.crt is revoked creates a new one. A revocation cannot be
+    undone; invite the user again. The command fails if a member may still accept the certificates; repeat it to ask
+    the members again.
     """
     request = pb.RevokeRequest(name=name)
     if Path(name).suffix.lower() in (".crt", ".pem"):
@@ -234,7 +252,54 @@ async def revoke(channel: Channel, name: str) -> None:
     revoked = [each for each in response.issued if not each.redeemed_by]
     lines = [f"Revoked {each.key[:8]}, {_KINDS[each.use]} {printable(each.name.encode())}" for each in revoked]
     show(None, lines, [{"name": each.name, "id": each.key[:8]} for each in revoked])
-    _warn_of_outsiders(response)
+    if any(each.use == pb.Issued.SERVER for each in revoked):
+        _say("Warning: clients do not check a server's certificate for revocation; `tkv certs rotate-ca` ends its use.")
+    await check_confirmations(channel, response.confirmations)
+
+
+async def check_confirmations(channel: Channel, confirmations: Sequence[pb.Confirmation]) -> None:
+    """Name the members that have not confirmed a revocation.
+
+    Raises:
+        CommandError: one of them may still serve the revoked clients.
+    """
+    if not confirmations:
+        raise CommandError(
+            "the revocation is recorded, but this member runs an earlier release, which does not ask for confirmations",
+            hint="run the command again with the endpoint of an upgraded member",
+        )
+    doubtful = []
+    for each in confirmations:
+        if each.outcome == pb.Confirmation.CONFIRMED:
+            continue
+        if each.outcome == pb.Confirmation.PORT_CLOSED and await _are_closed(channel, each.client_urls):
+            _say(f"Warning: {each.member} is not running. It learns of the revocation before it serves clients again.")
+        else:
+            doubtful.append(f"{each.member} ({_UNCONFIRMED.get(each.outcome, 'unknown answer')})")
+    if doubtful:
+        raise CommandError(
+            f"the revocation is recorded, but the certificates may still be accepted by {', '.join(doubtful)}",
+            hint="reconnect, upgrade or stop each of these members; then run this command again",
+        )
+
+
+async def _are_closed(channel: Channel, urls: Sequence[str]) -> bool:
+    """Whether nothing listens at these URLs. A closed peer port alone may be the work of a firewall."""
+    from twisted.internet import error
+    from twisted.internet.endpoints import connectProtocol
+    from twisted.internet.protocol import Protocol
+
+    for url in urls:
+        try:
+            dialled = Endpoint.parse(url).dial(channel.reactor, channel.connect_timeout_s)
+            connection = await connectProtocol(dialled, Protocol())
+        except error.ConnectionRefusedError:
+            continue
+        except (error.ConnectError, OSError, ValueError):
+            return False
+        connection.transport.abortConnection()
+        return False
+    return True
 
 
 @click.command(cls=Command, example="certs adopt ca")

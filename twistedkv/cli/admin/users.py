@@ -103,7 +103,7 @@ def add_user(name: str, interactive: bool, new_user_password: str, no_password: 
 @user.command("delete", example="user delete alice")
 @exact_arguments("NAME", "user delete command requires user name as its argument")
 def delete_user(name: str) -> None:
-    """Delete a user."""
+    """Delete a user, and revoke its certificates and invitations."""
     show_confirmation(ask(methods.USER_DELETE, pb.AuthUserDeleteRequest(name=name)), f"User {name} deleted")
 
 

@@ -166,6 +166,12 @@ class AuthStore:
         if user is None or user.options.no_password:
             raise errors.AuthFailedError
 
+    def check_deletable(self, name: str) -> None:
+        """Raise a KVError unless this user exists and may be deleted."""
+        if self.enabled and name == ROOT:
+            raise errors.InvalidAuthManagementError
+        self._user(name)
+
     @apply.register
     def _enable(self, request: pb.AuthEnableRequest) -> None:
         if not self.enabled:
@@ -198,9 +204,7 @@ class AuthStore:
 
     @apply.register
     def _delete_user(self, request: pb.AuthUserDeleteRequest) -> None:
-        if self.enabled and request.name == ROOT:
-            raise errors.InvalidAuthManagementError
-        self._user(request.name)
+        self.check_deletable(request.name)
         del self._users[request.name]
         self._record(Bucket.AUTH_USERS, request.name.encode(), None)
         self._end_logins(request.name)

@@ -9,6 +9,7 @@ from functools import partial
 from random import Random
 from typing import Any
 
+from twistedkv.api.services.auth import DeleteUser
 from twistedkv.api.services.builder import response_headers
 from twistedkv.app.pki.cluster.clients import SeenClients
 from twistedkv.app.pki.cluster.following import OwnCertificates, Reporter
@@ -19,12 +20,13 @@ from twistedkv.app.pki.cluster.leading import LeaderDuties
 from twistedkv.app.pki.cluster.others import OtherMembers
 from twistedkv.app.pki.cluster.ownfiles import OwnFiles
 from twistedkv.app.pki.cluster.records import RegisterWriter
+from twistedkv.app.pki.cluster.revoking import Confirmations, Revocations
 from twistedkv.app.pki.cluster.service import CertificateService
 from twistedkv.app.pki.cluster.trust import Trust
 from twistedkv.app.pki.files.options import why_not_managed
 from twistedkv.app.pki.files.signing import date_of
 from twistedkv.protocols.rpc import ServerMethod
-from twistedkv.protocols.tls.layer import ReloadingContext
+from twistedkv.protocols.tls.layer import ReloadingContext, ServerContext
 from twistedkv.server.member import Member
 from twistedkv.server.membership.reconfiguration import Reconfiguration
 
@@ -35,7 +37,9 @@ class ManagedCertificates:
 
     keeper: Keeper  # to be started when the member has caught up with the log
     others: OtherMembers  # answers on the peer port
+    confirmations: Confirmations  # also answers there
     methods: list[ServerMethod]  # for the client ports
+    delete_user: DeleteUser  # for the Auth service
     become_voter: Callable[[], Awaitable[None]]  # for a member that has joined by invitation
 
 
@@ -82,7 +86,15 @@ def build_certificates(
         trust=trust,
     )
     own = OwnCertificates(
-        register=register, files=files, others=others, contexts=contexts, renew=renew, share=share, now=now
+        register=register,
+        files=files,
+        trust=trust,
+        others=others,
+        contexts=contexts,
+        is_member=lambda: member_id in membership.members,
+        renew=renew,
+        share=share,
+        now=now,
     )
     reporter = Reporter(
         member_id=member_id,
@@ -132,6 +144,27 @@ def build_certificates(
         keeper=keeper,
         now=now,
     )
+    enforcements = [each.enforcement for each in contexts if isinstance(each, ServerContext)]
+    revocations = Revocations(
+        membership=membership,
+        register=register,
+        writer=writer,
+        trust=trust,
+        reporter=reporter,
+        enforcements=enforcements,
+        until_readable=until_readable,
+    )
+    confirmations = Confirmations(
+        clock=member.reactor,
+        member_id=member_id,
+        applier=member.state.applier,
+        when_applied=member.requests.apply_wait.when_applied,
+        peers=member.cluster.peers,
+        trust=trust,
+        own=own,
+        enforcements=enforcements,
+        is_stopped=lambda: member.stopped,
+    )
     service = CertificateService(
         headers=response_headers(member),
         membership=membership,
@@ -143,6 +176,8 @@ def build_certificates(
         reporter=reporter,
         keeper=keeper,
         invitations=invitations,
+        revocations=revocations,
+        confirmations=confirmations,
         now=now,
     )
     promotion = partial(
@@ -152,4 +187,11 @@ def build_certificates(
         promote=partial(reconfiguration.promote, member_id, lambda: not member.stopped),
         until_readable=until_readable,
     )
-    return ManagedCertificates(keeper=keeper, others=others, methods=service.methods(), become_voter=promotion)
+    return ManagedCertificates(
+        keeper=keeper,
+        others=others,
+        confirmations=confirmations,
+        methods=service.methods(),
+        delete_user=revocations.delete_user,
+        become_voter=promotion,
+    )

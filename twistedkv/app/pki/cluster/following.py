@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable, Sequence
+from contextlib import suppress
 from datetime import datetime
 from enum import Enum, auto
 from typing import Any
@@ -15,6 +16,7 @@ from twistedkv.app.pki.cluster.others import OtherMembers
 from twistedkv.app.pki.cluster.ownfiles import OwnFiles
 from twistedkv.app.pki.cluster.records import RegisterWriter, authorities_of, described, for_one_entry, id_of
 from twistedkv.app.pki.cluster.trust import Trust
+from twistedkv.errors import KVError
 from twistedkv.pb.certificates_pb2 import CLIENTS, TRUSTING, Authority, Issued, Progress, Record
 from twistedkv.protocols.tls.certificates import common_name
 from twistedkv.protocols.tls.issued import CA_NAME
@@ -38,6 +40,7 @@ class OwnCertificates:
 
     Args:
         contexts: all of the member's TLS contexts.
+        is_member: false after the member has applied its own removal.
         renew: renews the member's certificates that are due.
         share: copies the CA to the database of a standby, if there is one.
     """
@@ -47,16 +50,20 @@ class OwnCertificates:
         *,
         register: Register,
         files: OwnFiles,
+        trust: Trust,
         others: OtherMembers,
         contexts: Sequence[ReloadingContext[Any]],
+        is_member: Callable[[], bool],
         renew: Callable[[], None],
         share: Callable[[], Awaitable[None]],
         now: Callable[[], datetime],
     ) -> None:
         self._register = register
         self._files = files
+        self._trust = trust
         self._others = others
         self._contexts = contexts
+        self._is_member = is_member
         self._renew = renew
         self._share = share
         self._now = now
@@ -64,7 +71,7 @@ class OwnCertificates:
         self._shared: list[x509.Certificate] = []  # the CAs that the standby's database has
 
     def refuse_revoked(self) -> None:
-        """Let the TLS contexts refuse all revoked keys. This waits for nothing, and needs no disk."""
+        """Let the TLS contexts refuse all revoked keys, which waits for nothing and needs no disk. Then save that."""
         revoked = self._register.revoked
         if len(revoked) == self._refused_count:
             return
@@ -75,6 +82,17 @@ class OwnCertificates:
             self._files.revoke(revoked)
         except OSError as error:
             _log.warn("cannot save the revoked keys, which only matters after a restore: {error}", error=error)
+        with suppress(KVError, OSError, ValueError):  # update() tries again, and its error is logged
+            self._replace_revoked_client_key()
+
+    def _replace_revoked_client_key(self) -> None:
+        """Otherwise the administrator on this machine would be locked out."""
+        if not self._trust.is_managed or not self._is_member():  # a removal has to lock the administrator out
+            return
+        *_, client = self._files.certificates()
+        if id_of(client) in self._register.revoked:
+            self._files.replace_client_key(self._trust.issuer(for_client=True), self._now())
+            _log.warn("this member's client.crt was revoked; it has created a new client.crt and client.key")
 
     async def update(self, authority: Authority) -> Keys:
         """Fetch missing keys, trust the record's CAs, and get certificates from those that its stage prescribes.
@@ -92,7 +110,10 @@ class OwnCertificates:
             self._renew()  # the key may have just arrived, and the report that follows should have the new dates
         for context in self._contexts:
             context.refresh()
-        return self._keys(authorities, all_answered=all_answered)
+        keys = self._keys(authorities, all_answered=all_answered)
+        if keys is Keys.COMPLETE:
+            self._replace_revoked_client_key()
+        return keys
 
     async def share(self, authority: Authority) -> None:
         """Give a standby the CAs that :meth:`update` has saved, unless it has them. It needs them to take over."""

@@ -12,11 +12,11 @@ from twistedkv.app.pki.files.authority import issuers_among, trusted_authorities
 from twistedkv.app.pki.files.directory import parse_keys, read_certificate, read_keys
 from twistedkv.app.pki.files.issuing import reissue
 from twistedkv.app.pki.files.options import own_files, revoked_file, validity_days
-from twistedkv.app.pki.files.signing import Issuer
+from twistedkv.app.pki.files.signing import Issuer, subject_of
 from twistedkv.config.options import Config
 from twistedkv.pb.certificates_pb2 import Stage
 from twistedkv.privatefiles import replace_file
-from twistedkv.protocols.tls.issued import Key, is_our_authority, key_pem, with_authorities
+from twistedkv.protocols.tls.issued import CLIENT_NAME, PEM, Key, is_our_authority, key_pem, new_key, with_authorities
 
 
 class OwnFiles:
@@ -92,6 +92,13 @@ class OwnFiles:
         if not known.issuperset(keys):
             lines = [f"{each}\n" for each in sorted(known.union(keys))]
             replace_file(self._revoked, "".join(lines).encode("latin-1"))
+
+    def replace_client_key(self, issuer: Issuer, now: datetime) -> None:
+        """Create another client key and its certificate. After a crash between the files, a renewal completes that."""
+        pair, key = self._files.client, new_key()
+        certificate = issuer.issue(subject_of(CLIENT_NAME), key.public_key(), now, self._days)
+        replace_file(pair.key, key_pem(key))
+        replace_file(pair.certificate, certificate.public_bytes(PEM))
 
     def _write_keys(self, keys: Iterable[Key]) -> None:
         distinct = dict.fromkeys(key_pem(key) for key in keys)

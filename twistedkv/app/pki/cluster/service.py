@@ -10,7 +10,6 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterable
 from datetime import datetime
 from functools import partial
-from typing import Final
 
 from cryptography import x509
 from google.protobuf.message import Message
@@ -20,7 +19,8 @@ from twistedkv.app.pki.cluster.following import Reporter
 from twistedkv.app.pki.cluster.invitations import Invitations
 from twistedkv.app.pki.cluster.keeper import Keeper
 from twistedkv.app.pki.cluster.others import OtherMembers
-from twistedkv.app.pki.cluster.records import RegisterWriter, described, for_one_entry, id_of, in_fixed_order
+from twistedkv.app.pki.cluster.records import RegisterWriter, id_of
+from twistedkv.app.pki.cluster.revoking import Confirmations, Revocations
 from twistedkv.app.pki.cluster.rotation import name_of, waiting_for
 from twistedkv.app.pki.cluster.trust import Trust, invalid, refusal
 from twistedkv.app.pki.files.signing import is_due, is_signed_by
@@ -28,12 +28,10 @@ from twistedkv.errors import Code, RPCError
 from twistedkv.pb import certificates_pb2 as pb
 from twistedkv.pb.methods import ADOPT, INVITE, LIST_CERTIFICATES, REDEEM, RENEW, REVOKE, ROTATE
 from twistedkv.protocols.rpc import Call, ServerMethod
-from twistedkv.protocols.tls.issued import CLIENT_NAME, DER, INVITATION_NAME, PEER_NAME, PEM, SERVER_NAME
+from twistedkv.protocols.tls.issued import CLIENT_NAME, DER, INVITATION_NAME, PEER_NAME, PEM, SERVER_NAME, key_id_in
 from twistedkv.state.auth.store import ROOT
 from twistedkv.state.cluster.members import Membership
-from twistedkv.state.cluster.register import Register, revocation
-
-_MIN_ID: Final = 8  # characters of a key's ID that select it
+from twistedkv.state.cluster.register import Register
 
 
 class CertificateService:
@@ -56,6 +54,8 @@ class CertificateService:
         reporter: Reporter,
         keeper: Keeper,
         invitations: Invitations,
+        revocations: Revocations,
+        confirmations: Confirmations,
         now: Callable[[], datetime],
     ) -> None:
         self._headers = headers
@@ -68,6 +68,8 @@ class CertificateService:
         self._reporter = reporter
         self._keeper = keeper
         self._invitations = invitations
+        self._revocations = revocations
+        self._confirmations = confirmations
         self._now = now
 
     def methods(self) -> list[ServerMethod]:
@@ -129,13 +131,12 @@ class CertificateService:
     async def _revoke(self, call: Call) -> bytes:
         request = pb.RevokeRequest.FromString(call.message)
         self._check_administrator(call)
-        await self._keeper.begin()
-        while True:  # more records may match after each entry, for example if an invitation was redeemed meanwhile
-            selected = self._to_revoke(request)
-            left = in_fixed_order(each for each in selected if not each.is_revoked)
-            if not left:
-                return self._status(selected)
-            await self._writer.propose([revocation(each) for each in for_one_entry(left)])
+        await self._until_readable()
+        if not self._trust.is_managed:
+            await self._keeper.begin()
+        with self._revocations.sparing(call.peer, self._revocations.selected(request)):
+            revoked = await self._revocations.revoke(request)
+            return self._status(revoked, await self._confirmations.collect())
 
     async def _rotate(self, call: Call) -> bytes:
         request = pb.RotateRequest.FromString(call.message)
@@ -162,6 +163,8 @@ class CertificateService:
 
     def _check_administrator(self, call: Call) -> None:
         self._trust.check_manageable()
+        if key_id_in(call.peer.certificate) in self._register.revoked:  # its connection is about to be closed
+            raise RPCError(Code.PERMISSION_DENIED, "twistedkv: this certificate was revoked")
         if call.peer.user != ROOT and call.peer.common_name not in (CLIENT_NAME, ROOT):
             raise RPCError(
                 Code.PERMISSION_DENIED,
@@ -169,42 +172,10 @@ class CertificateService:
                 "in with an invitation from `tkv user invite root`",
             )
 
-    # --- what a revocation names ---------------------------------------------------------------------
-
-    def _to_revoke(self, request: pb.RevokeRequest) -> list[pb.Issued]:
-        """The records of clients and invitations that the request names, whether they are revoked or not."""
-        found = [self._by_certificate(request.certificate)] if request.certificate else self._by_name(request.name)
-        members = self._membership.members
-        keys_of_members = {key for member_id in members for key in self._register.progress(member_id).keys}
-        of_clients = [each for each in found if each.key not in keys_of_members and each.member not in members]
-        # A user may have the name of a member. But if only the member's used invitation is left, the member was meant.
-        if len(of_clients) < len(found) and all(each.redeemed_by for each in of_clients):
-            raise refusal(f"this is a certificate of member {found[0].name}; `tkv member remove` revokes it")
-        return of_clients
-
-    def _by_certificate(self, content: bytes) -> pb.Issued:
-        try:
-            given = described(x509.load_der_x509_certificate(content))
-        except ValueError as error:
-            raise invalid("this is not a certificate") from error
-        if any(given.key == id_of(each) for each in self._trust.authorities()):
-            raise refusal("this is the certificate of the CA; `tkv certs rotate-ca` replaces it")
-        return self._register.issued(given.key) or given
-
-    def _by_name(self, name: str) -> list[pb.Issued]:
-        """The records with this name, or else those whose key's ID begins with it."""
-        known = self._register.all_issued()
-        found = [each for each in known if each.name == name]
-        if not found and len(name) >= _MIN_ID:
-            found = [each for each in known if each.key.startswith(name.lower())]
-        if not found:
-            raise refusal(f"no member has seen a certificate of {name!r}; see `tkv certs list`, or name its file")
-        return found
-
     # --- responses -----------------------------------------------------------------------------------
 
-    def _status(self, issued: Iterable[pb.Issued]) -> bytes:
-        response = pb.RegisterResponse(issued=issued)
+    def _status(self, issued: Iterable[pb.Issued], confirmations: Iterable[pb.Confirmation] = ()) -> bytes:
+        response = pb.RegisterResponse(issued=issued, confirmations=confirmations)
         if self._trust.is_managed:
             awaited = waiting_for(self._register, self._membership.listed(), self._others.connected(), self._now())
             response.authority.CopyFrom(self._register.authority)
