@@ -143,6 +143,18 @@ class LackingSafeguardTests(SynchronousTestCase):
         """If a browser ends the check of connections, a revoked client stays."""
         self.assert_noticed("revocation-beside-browsers", "is revoked")
 
+    def test_closing_before_confirming(self) -> None:
+        """A member that leaves the connections to its periodic check confirms a revocation too early."""
+        self.assert_noticed("closing-before-confirming", "does not enforce")
+
+    def test_revocation_of_deleted_users(self) -> None:
+        """The certificate of a deleted user gets the permissions of the next user with that name."""
+        self.assert_noticed("revocation-of-deleted-users", "has lost its permission")
+
+    def test_revocation_of_open_connections(self) -> None:
+        """So does a connection that is not closed yet, unless the revoked keys are checked for its calls."""
+        self.assert_noticed("revocation-of-open-connections", "has lost its permission")
+
     def test_handover(self) -> None:
         """A leader that is stuck holds up the cluster."""
         self.assert_noticed("handover", "no progress|does not expire")

@@ -9,15 +9,19 @@ from functools import partial
 from itertools import takewhile
 from typing import Any
 
+from twisted.internet.defer import succeed
 from twisted.python.monkey import MonkeyPatcher
 
 from tests.simulation.machines.observed import ObservedLog, ObservedReactions, Parts
+from twistedkv.api.access import AccessControl
 from twistedkv.api.opencalls import OpenCalls
 from twistedkv.api.rest.leases import Leases
 from twistedkv.api.services.reader import Reader
 from twistedkv.app.healing.examination import Finding, Verdict
 from twistedkv.app.healing.healer import Healer
+from twistedkv.app.pki.cluster.revoking import Revocations
 from twistedkv.errors import KVError
+from twistedkv.protocols.tls.refusals import Enforcement
 from twistedkv.protocols.tls.revocation import RevocationWatch
 from twistedkv.raft.messages import Entry, HardState, Role, SnapshotMeta
 from twistedkv.raft.node import RaftNode
@@ -170,6 +174,9 @@ LACKING: dict[str, Callable[[], MonkeyPatcher]] = {
     for name, patches in {
         "late-permission-check": [(Reader, "read", _read_as_checked_on_arrival), (OpenCalls, "check_all", _nothing)],
         "revocation-beside-browsers": [(RevocationWatch, "_enforce", _enforce_until_a_browser)],
+        "closing-before-confirming": [(Enforcement, "run", lambda _: succeed(None))],
+        "revocation-of-deleted-users": [(Revocations, "_of_user", lambda *_: [])],
+        "revocation-of-open-connections": [(AccessControl, "is_revoked", lambda *_: False)],
         "handover": [(Watchdog, "_judge", lambda _: Stuck.NO)],
         "limit-of-reads": [(Ledger, "has_room", lambda *_: True)],
         "limit-of-the-log": [(RaftState, "is_full", False)],

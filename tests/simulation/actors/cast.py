@@ -9,7 +9,7 @@ from twisted.internet.defer import Deferred
 
 from tests.simulation.actors.actor import Actor
 from tests.simulation.actors.administrator import Administrator
-from tests.simulation.actors.certificates import AuthorityChanger, redeem
+from tests.simulation.actors.certificates import AuthorityChanger, KeyLoser, redeem
 from tests.simulation.actors.clients import END_KEY, FIRST_KEY, SimulatedClient
 from tests.simulation.actors.guests import Browser, Doorkeeper, Guest
 from tests.simulation.actors.http.clients import HTTPClient
@@ -55,7 +55,7 @@ class Cast:
         if plan.users or plan.certificates:
             self._start(Doorkeeper(world, [Guest, HTTPGuest] if plan.http else [Guest]))
         if plan.certificates:
-            self._start(Browser(world))
+            self._start(Browser(world), KeyLoser(world))
         if plan.encryption:
             self._start(Repeater(world, 10.0, _change_the_key), Repeater(world, 1.0, check_secrecy))
         if plan.backups:

@@ -11,10 +11,20 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from tests.simulation.actors.actor import Actor
 from tests.simulation.actors.connection import Connection
-from twistedkv.pb.certificates_pb2 import Invitation, InviteRequest, RedeemRequest, RedeemResponse, RotateRequest
-from twistedkv.pb.methods import INVITE, REDEEM, ROTATE
+from tests.simulation.checks.revocations import check_confirmed
+from twistedkv.app.pki.cluster.revoking import CONFIRM_S
+from twistedkv.app.pki.files.directory import Certificates, read_certificate
+from twistedkv.pb.certificates_pb2 import (
+    Invitation,
+    InviteRequest,
+    RedeemRequest,
+    RedeemResponse,
+    RevokeRequest,
+    RotateRequest,
+)
+from twistedkv.pb.methods import INVITE, REDEEM, REVOKE, ROTATE
 from twistedkv.protocols.tls.contexts import TLSConfig
-from twistedkv.protocols.tls.issued import PEM, key_pem, signing_request
+from twistedkv.protocols.tls.issued import DER, PEM, key_pem, signing_request
 
 PATIENCE_S = 12.0
 
@@ -29,6 +39,21 @@ class AuthorityChanger(Actor):
         await self.ask(ROTATE, RotateRequest(), PATIENCE_S)
         self.world.note("new CA", 0)
         await self.ask(ROTATE, RotateRequest(finishes=True), PATIENCE_S)
+
+
+class KeyLoser(Actor):
+    """Revokes the ``client.crt`` of a member. The check of trust at the end shows that the member has a new one."""
+
+    def __init__(self, world: Any) -> None:
+        super().__init__(world, pause_s=8.0)
+
+    async def act(self) -> None:
+        machine = self.any_machine()
+        certificate = read_certificate(Certificates.at(machine.config.own_certificates_directory).client)
+        request = RevokeRequest(certificate=certificate.public_bytes(DER))
+        response = await self.ask(REVOKE, request, PATIENCE_S + CONFIRM_S)
+        self.world.note("client key revoked", machine.member_id)
+        check_confirmed(self.world, response)
 
 
 async def invite(administrator: Actor, name: str, *, is_member: bool) -> Invitation:

@@ -18,7 +18,9 @@ from tests.simulation.actors.actor import Actor
 from tests.simulation.actors.certificates import log_in
 from tests.simulation.actors.clients import END_KEY, FIRST_KEY
 from tests.simulation.actors.connection import BaseConnection, Connection
+from tests.simulation.checks.revocations import check_confirmed
 from tests.simulation.checks.truth import Violation
+from twistedkv.app.pki.cluster.revoking import CONFIRM_S
 from twistedkv.errors import KVError, RoleExistsError, UserExistsError
 from twistedkv.pb import methods
 from twistedkv.pb import rpc_pb2 as pb
@@ -60,8 +62,12 @@ class Doorkeeper(Actor):
         guest.start()
         await self.sleep(self.random.uniform(0.5, 3))
         method, request = self.random.choice(self._ways_out(name))
-        await self.ask(method, request, PATIENCE_S)
+        response = await self.ask(method, request, PATIENCE_S + CONFIRM_S)
         self.world.note("shut out", 0, name, method.path)
+        if method is methods.REVOKE:
+            check_confirmed(self.world, response)
+        elif method is methods.USER_DELETE and plan.certificates:
+            await self._add_user(name)  # the guest's certificate must not get the permissions of this one
 
     def _ways_out(self, name: str) -> list[tuple[methods.Method, Message]]:
         ways: list[tuple[methods.Method, Message]] = []
