@@ -233,14 +233,15 @@ def _warn_of_outsiders(response: pb.RegisterResponse) -> None:
 
 @click.command(cls=Command, example="certs revoke shop")
 @click.argument("name", metavar="NAME|ID|FILE")
+@click.option("--require-all", is_flag=True, help="Fail if a member may still accept the certificates.")
 @connected
-async def revoke(channel: Channel, name: str) -> None:
+async def revoke(channel: Channel, name: str, require_all: bool) -> None:
     """Revoke certificates, and wait until each member refuses them and has closed their connections.
 
     NAME stands for all certificates and invitations of a user, and an ID from `certs list` or a FILE that ends with
     .crt or .pem for one certificate. A member whose client.crt is revoked creates a new one. A revocation cannot be
-    undone; invite the user again. The command fails if a member may still accept the certificates; repeat it to ask
-    the members again.
+    undone; invite the user again. The command names the members that may still accept the certificates; repeat it to
+    ask them again.
     """
     request = pb.RevokeRequest(name=name)
     if Path(name).suffix.lower() in (".crt", ".pem"):
@@ -256,7 +257,12 @@ async def revoke(channel: Channel, name: str) -> None:
     show(None, lines, [{"name": each.name, "id": each.key[:8]} for each in revoked])
     if any(each.use == pb.Issued.SERVER for each in revoked):
         _say("Warning: clients do not check a server's certificate for revocation; `tkv certs rotate-ca` ends its use.")
-    await check_confirmations(channel, response.confirmations)
+    try:
+        await check_confirmations(channel, response.confirmations)
+    except CommandError as error:
+        if require_all:
+            raise
+        _say(f"Warning: {error}; {error.hint}.")  # the revocation itself has succeeded, and scripts rely on that status
 
 
 async def check_confirmations(channel: Channel, confirmations: Sequence[pb.Confirmation]) -> None:
