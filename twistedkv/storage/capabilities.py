@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterator
 from inspect import isfunction
 from typing import Annotated, Any, Final, NamedTuple, get_args, get_type_hints
 
-from twistedkv.storage.backend import Backend, DatabaseFiles, PagedBackend, TimedBackend
+from twistedkv.storage.backend import Backend, DatabaseFiles, PagedBackend, RevisionTime, TimedBackend
 from twistedkv.storage.optional import Exposes
 from twistedkv.storage.paging import SizedBackend
 from twistedkv.storage.previous import FindsPrevious
@@ -48,6 +48,9 @@ class Capabilities(NamedTuple):
 
     # Reads everything in short steps. It may raise DamagedError.
     scrub: Annotated[Callable[[], Iterator[None]], Exposes.NOTHING] = lambda: iter(())
+
+    # Deletes the times of a TimedBackend from a main revision on, and stores these instead, in one transaction.
+    replace_times: Annotated[Callable[[int, list[RevisionTime]], None] | None, Exposes.NOTHING] = None
 
     # Lets healing keep a damaged database under another name.
     files: Annotated[DatabaseFiles | None, Exposes.NOTHING] = None

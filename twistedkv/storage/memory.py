@@ -138,6 +138,11 @@ class MemoryBackend:
     def scan_times(self, first: int, last: int, limit: int) -> list[RevisionTime]:
         return [RevisionTime(each, self._times[each]) for each in islice(self._times.irange(first, last), limit)]
 
+    def replace_times(self, first: int, times: list[RevisionTime]) -> None:
+        for revision in list(self._times.irange(first)):
+            del self._times[revision]
+        self._times.update(times)
+
     def size(self) -> Size:
         """The bytes of all keys and values: their maximum since the last :meth:`defragment`, and now."""
         return Size(self._held_bytes, self._data_bytes)

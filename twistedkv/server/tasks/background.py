@@ -28,6 +28,7 @@ from twistedkv.server.tasks.clusterversion import ClusterVersion, DowngradeGuard
 from twistedkv.server.tasks.corruption import HASHKV_PATH, CompactionHashCheck, CorruptionCheck, answer_hash, hash_at
 from twistedkv.server.tasks.encryption import COMMAND_S, FILE_S, KeyChanger
 from twistedkv.server.tasks.publish import publish
+from twistedkv.server.tasks.revisiontimes import TimeCorrection
 from twistedkv.server.tasks.scrub import Scrub
 from twistedkv.server.tasks.v2expiry import V2Expiry
 from twistedkv.storage.encryption.database import EncryptedBackend
@@ -95,6 +96,7 @@ class BackgroundTasks(MultiService):
         self._add("compaction-hash-check", hash_check)
         self._add("v2-expiry", expiry)
         self._add("scrub", Scrub(state.database, clock))
+        self._add("time-correction", TimeCorrection(state.database, clock))
         retention = config.auto_compaction_retention
         if retention:
             kind = RevisionCompaction if config.auto_compaction_mode is CompactionMode.REVISION else PeriodicCompaction

@@ -316,6 +316,11 @@ class SQLBackend:
         with self._connected() as connection:
             return self._queries.times.scan(connection, first, last, limit)
 
+    def replace_times(self, first: int, times: list[RevisionTime]) -> None:
+        with self._connected() as connection, self._transaction(connection):
+            self._queries.times.drop_from(connection, first)
+            self._writer.write(connection, Batch(times=times))
+
     def size(self) -> Size:
         with self._connected() as connection:
             return self._dialect.size(connection)

@@ -29,6 +29,7 @@ class BackgroundTasksTests(PlayedCase):
             "compaction-hash-check",
             "v2-expiry",
             "scrub",
+            "time-correction",
             "auto-compaction",
         ]
         self.assertEqual([tasks.getServiceNamed(name) for name in names], list(tasks))

@@ -67,6 +67,10 @@ class RevisionTimes:
         found = connection.execute(self._scan, {"first": first, "last": last, "limit": limit})
         return [RevisionTime(*row) for row in found]
 
+    def drop_from(self, connection: Connection, first: int) -> None:
+        """Delete the times from this main revision on."""
+        connection.execute(delete(revision_times).where(_first >= first))
+
     def drop_unused(self, connection: Connection, first: int, last: int) -> None:
         """Delete the times without rows, after rows between these main revisions were deleted."""
         connection.execute(self._drop_unused, {"first": first, "last": last})
