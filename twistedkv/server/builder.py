@@ -213,7 +213,8 @@ def _build_state(
     loaded.v2.hub.history.fit_quota(host.config.quota_backend_bytes)
     applier = applier_type.of(loaded)
     connect_tokens(applier, tokens)
-    times = TimeRecorder(host.wall_s, storage.recovered.last_index, storage.recovered.written_s)
+    recovered = storage.recovered
+    times = TimeRecorder(host.wall_s, recovered.last_index, recovered.written_s, recovered.hard_state.commit)
     times.begin(loaded.store.revision, loaded.last_second)
     database = MemberDatabase(
         applier, storage.backend, host.worker, host.reactor, host.metrics, life.halt, times, storage.keyring

@@ -55,6 +55,7 @@ META_APPLIED_TERM = b"applied_term"
 META_INSTALLED = b"installed_snapshot"  # decimal; the index of the last snapshot that replaced the whole state
 # See twistedkv.state.cluster.levels. It is not in Bucket.CLUSTER, whose hash has to equal that of earlier releases.
 META_SERIES = b"series"
+META_PARENT = b"parent/"  # and a former series of this data; the value is the index at which that series was left
 CLUSTER_VERSION = b"clusterVersion"  # key in Bucket.CLUSTER; the value is "3.5.0"
 DOWNGRADE = b"downgrade"  # also in Bucket.CLUSTER; the value is Downgrade.to_json()
 FEATURE_LEVEL = b"twistedkvFeatureLevel"  # also there, decimal; etcd ignores it
@@ -352,6 +353,8 @@ class Applier:
             self.store.record(Bucket.CLUSTER, FEATURE_LEVEL, b"%d" % level)
 
     def _set_series(self, series: str) -> None:
+        if self.series and series not in ("", self.series):
+            self.store.record(Bucket.META, META_PARENT + self.series.encode(), b"%d" % self.applied_index)
         if series:
             self.series = series
             self.store.record(Bucket.META, META_SERIES, series.encode())

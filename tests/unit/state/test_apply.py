@@ -295,6 +295,16 @@ class LoadedTests(SynchronousTestCase):
             self.assertEqual((each.v2.index, each.v2.hub.history.last, each.auth.enabled), (1, 1, True))
             self.assertEqual((each.feature_level, each.series), (2, self.SERIES))
 
+    def test_a_former_series(self) -> None:
+        """A series that is replaced by another one is recorded with the index at which it was left."""
+        applier = new_applier()
+        for index, series in enumerate((self.SERIES, self.SERIES, "", "f" * 16), 1):
+            applier.applied_index = index
+            applier.apply(level_entry(1, series))
+        records = applier.store.batch.records
+        parents = {key: value for (_, key), value in records.items() if key.startswith(b"parent/")}
+        self.assertEqual(parents, {b"parent/" + self.SERIES.encode(): b"4"})
+
     def test_snapshot_of_etcd(self) -> None:
         """etcd's snapshots lack the feature level and the series, so the member keeps and records its own."""
         applier = new_applier()

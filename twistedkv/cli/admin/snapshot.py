@@ -14,6 +14,7 @@ from typing import IO, TYPE_CHECKING
 
 import click
 
+from twistedkv.cli.admin.moments import list_spans, newest_location, series_option, settled, show_moment, time_ms
 from twistedkv.cli.arguments import (
     exact_arguments,
     ignored_timeout_option,
@@ -192,39 +193,16 @@ async def _download(server: Channel, file: IO[bytes]) -> str:
     return version
 
 
-@snapshot.command("list", example="snapshot list s3://backups/kv -w table")
-@exact_arguments("PLACE", "snapshot list requires a directory or s3://BUCKET/PREFIX")
-@ignored_timeout_option
-def list_spans(place: str) -> None:
-    """Show the spans of time that can be restored from a directory or a bucket.
-
-    Any moment within a span can be restored. A restored cluster begins a new series.
-    """
-    from twistedkv.server.backup.archive import Archive, place_at
-    from twistedkv.server.backup.spans import spans_of
-
-    with file_errors():
-        spans = spans_of(Archive(place_at(place), keyring=None))  # listing the backups needs no key
-    if not spans:
-        raise CommandError(f"{place} has no backups", hint="check the name: it is the members' --backup-dir")
-    rows, values = [], []
-    for span in spans:
-        rows.append([span.series, str(span.start), str(span.end), str(len(span.snapshots) or "none: follows a gap")])
-        ends = {
-            name: {"timeMs": moment.time_ms, "revision": moment.revision, "index": moment.last}
-            for name, moment in (("from", span.start), ("to", span.end))
-        }
-        values.append({"series": span.series, **ends, "snapshots": [each.backup.name for each in span.snapshots]})
-    lines = ["series {}: {} to {}, snapshots: {}".format(*row) for row in rows]
-    show(None, lines, values, table=(("series", "from", "to", "snapshots"), rows))
+snapshot.add_command(list_spans)
 
 
 @snapshot.command("status", example="snapshot status backup.db -w table")
 @exact_arguments("FILE", "snapshot status requires exactly one argument")
 @_skip_hash_check_option
 @ignored_timeout_option
+@series_option
 @key_options
-def snapshot_status(file: str, skip_hash_check: bool, **keys: str) -> None:
+def snapshot_status(file: str, series: str, skip_hash_check: bool, **keys: str) -> None:
     """Verify that a snapshot can be restored, and show its hash, revision, number of keys, size and version.
 
     If FILE is a directory or s3://BUCKET/PREFIX, this checks the newest snapshot there.
@@ -233,7 +211,7 @@ def snapshot_status(file: str, skip_hash_check: bool, **keys: str) -> None:
     from twistedkv.server.snapshot.load import open_etcd_file
     from twistedkv.server.snapshot.restore import try_restore
 
-    with file_errors(), snapshot_input(file, keyring_from(keys)) as fetched, progress("Reading") as report:
+    with file_errors(), snapshot_input(file, keyring_from(keys), series) as fetched, progress("Reading") as report:
         if not skip_hash_check:
             verify_checksum(fetched.path, report)
         with open_etcd_file(fetched.path) as opened:
@@ -253,7 +231,7 @@ def snapshot_status(file: str, skip_hash_check: bool, **keys: str) -> None:
 @click.option("--at", metavar="TIME", help='Restore this moment, such as "10 minutes ago" or 2026-12-17T14:00.')
 @click.option("--rev", metavar="REVISION", type=click.IntRange(1), help="Restore the moment of this revision.")
 @click.option("--index", metavar="N", type=click.IntRange(1), help="Restore the moment of this entry of the log.")
-@click.option("--series", metavar="ID", default="", help="Restore this series, if there are several.")
+@series_option
 @click.option("--data-dir", metavar="DIR", default="", help="Data directory to create.  [default: NAME.twistedkv]")
 @click.option("--wal-dir", metavar="DIR", help="Directory for the write-ahead log. [default: the data directory]")
 @storage_option
@@ -313,7 +291,7 @@ def restore(
 
     options = {name.replace("_", "-"): value for name, value in flags.items() if value}
     options |= {"allow-plaintext": "true", "log-in-storage": str(log_in_storage)}
-    target = Target(time_ms=None if at is None else _time_ms(at), revision=rev, last=index)
+    target = Target(time_ms=None if at is None else time_ms(at), revision=rev, last=index)
     restored = None
     source: Fetched | Rebuilt
     with file_errors(), ExitStack() as opened:
@@ -322,6 +300,7 @@ def restore(
         if place is None:
             source = opened.enter_context(_opened(file, location, keyring))
         else:
+            target, series = settled(Archive(place, keyring), target, series)
             with progress("Replaying") as report:
                 source = opened.enter_context(rebuilt(Archive(place, keyring), target, series, config, report))
             restored = source.restored
@@ -339,7 +318,7 @@ def restore(
         )
     _show_restored(file, config, wal_dir)
     if restored is not None:
-        _show_moment(restored)
+        show_moment(restored)
     if keyring is not None:
         _show_authority(is_restored=bool(source.authority))
 
@@ -347,15 +326,6 @@ def restore(
 def _token_for(token: str, restored: Restored) -> str:
     """Members that were restored to different moments get different cluster IDs, and so refuse each other."""
     return f"{token}-{restored.series}-{restored.moment.last or restored.moment.time_ms}"
-
-
-def _time_ms(text: str) -> int:
-    from twistedkv.keyspace.timeparse import parse_time
-
-    try:
-        return int(parse_time(text, datetime.now(UTC)).timestamp() * 1000)
-    except ValueError as error:
-        raise CommandError(f"--at: {error}", Status.BAD_ARGUMENTS) from None
 
 
 def _show_restored(name: str, config: Config, wal_dir: str | None) -> None:
@@ -370,14 +340,6 @@ def _show_restored(name: str, config: Config, wal_dir: str | None) -> None:
     click.echo(text, err=True)
 
 
-def _show_moment(restored: Restored) -> None:
-    same = f"--series {restored.series} {restored.moment.option}"
-    click.echo(f"The data is as of {restored.moment}. For other members, use: {same}", err=True)
-    if restored.is_vague:
-        text = "The next changes were shipped after a restart, without their exact times; --rev can restore them."
-        click.echo(text, err=True)
-
-
 def _show_authority(is_restored: bool) -> None:
     text = "This snapshot has no CA. If clients are to keep their certificates, copy pki from an old member."
     if is_restored:
@@ -389,13 +351,18 @@ def _show_authority(is_restored: bool) -> None:
 @exact_arguments("FILE", "accepts 1 arg(s), received {}", Status.ERROR)
 @click.option("--rev", metavar="REVISION", type=int, default=0, help="Last revision to hash.  [default: all]")
 @ignored_timeout_option
+@series_option
 @key_options
-def hashkv(file: str, rev: int, **keys: str) -> None:
+def hashkv(file: str, rev: int, series: str, **keys: str) -> None:
     """Print the hash of the keys and their history in a snapshot, to compare it with other members."""
     from twistedkv.server.etcdfiles.saved import hash_kv_of
     from twistedkv.server.snapshot.load import open_etcd_file
 
-    with file_errors(), snapshot_input(file, keyring_from(keys)) as fetched, open_etcd_file(fetched.path) as opened:
+    with (
+        file_errors(),
+        snapshot_input(file, keyring_from(keys), series) as fetched,
+        open_etcd_file(fetched.path) as opened,
+    ):
         found = hash_kv_of(opened, rev)
     _show_row(
         ("hash", "hash", "Hash", found.hash, str(found.hash)),
@@ -433,19 +400,22 @@ def keyring_from(options: Mapping[str, str]) -> Keyring | None:
 
 
 @contextmanager
-def snapshot_input(name: str, keyring: Keyring | None) -> Iterator[Fetched]:
+def snapshot_input(name: str, keyring: Keyring | None, series: str = "") -> Iterator[Fetched]:
     """The plain snapshot in a file, an object or standard input (``-``), or the newest one in a place."""
-    with _opened(name, _locate(name, wants_place=False), keyring) as fetched:
+    location = _locate(name, wants_place=bool(series))
+    if location is not None and location.is_whole_place:
+        location = newest_location(location.place, series)
+        click.echo(f"Reading {location.place}/{location.name}", err=True)
+    elif series:
+        raise CommandError(f"--series requires a directory or s3://BUCKET/PREFIX, not {name}", Status.BAD_ARGUMENTS)
+    with _opened(name, location, keyring) as fetched:
         yield fetched
 
 
 @contextmanager
 def _opened(name: str, location: Location | None, keyring: Keyring | None) -> Iterator[Fetched]:
-    from twistedkv.server.backup.manual import newest_in, snapshot_at, snapshot_in
+    from twistedkv.server.backup.manual import snapshot_at, snapshot_in
 
-    if location is not None and location.is_whole_place:
-        location = newest_in(location.place)
-        click.echo(f"Reading {location.place}/{location.name}", err=True)
     with ExitStack() as opened:
         if location is not None:
             yield opened.enter_context(snapshot_at(location, keyring))

@@ -24,7 +24,7 @@ from twistedkv.server.backup.names import (
     folder_of,
 )
 from twistedkv.server.backup.place import INCOMPLETE, PART_BYTES, BackupError, Directory, Place, explained
-from twistedkv.server.backup.retention import select_snapshots, surplus_changes
+from twistedkv.server.backup.retention import bases_in, select_snapshots, surplus_changes
 from twistedkv.storage.encryption.scratch import temporary_file
 from twistedkv.storage.encryption.streams import AUTHORITY_FILES, opened_stream, sealed_stream
 from twistedkv.storage.keyring import Keyring, MissingKeyError
@@ -136,8 +136,13 @@ class Archive:
         return backup
 
     def backups(self) -> list[Backup]:
-        """The complete snapshots of all clusters, oldest first."""
-        return [each for each in self._snapshots() if each.is_complete]
+        """The complete snapshots of all clusters, by the times in their names, which may be wrong.
+
+        Both endings count, because the place may be a copy of another kind of place.
+        """
+        found = [each for each in map(Backup.named, self.place.names()) if each is not None and each.is_complete]
+        found.sort(key=lambda each: each.is_compressed == self.place.wants_compression)  # the original wins
+        return sorted({each.plain_name: each for each in found}.values())
 
     def changes(self, series: str) -> Changes:
         """All bases and pieces of a series."""
@@ -152,7 +157,7 @@ class Archive:
         return self._changes(series, after=BEFORE_BASES).bases
 
     def _snapshots(self) -> list[Backup]:
-        """All snapshots, also the incomplete ones, oldest first."""
+        """The snapshots that may be deleted, also the incomplete ones."""
         found = [each for each in map(Backup.named, self.place.names()) if each is not None]
         # A snapshot with the other ending is a copy that somebody has packed or unpacked.
         return sorted(each for each in found if each.is_compressed == self.place.wants_compression)
@@ -176,11 +181,10 @@ class Archive:
     def prune(self, newest: Backup, keep: Retention) -> None:
         """Delete what the series of ``newest`` no longer needs. Raises the first error after all else is done."""
         snapshots = self._snapshots()
-        selection = select_snapshots(snapshots, newest, keep)
-        surplus = list(selection.surplus)
-        if newest.series:
-            folder = folder_of(newest.series)
-            surplus += [folder + name for name in surplus_changes(self.place.names(folder), newest, selection)]
+        folder = folder_of(newest.series)
+        names = self.place.names(folder) if newest.series else []
+        selection = select_snapshots(snapshots, bases_in(names), newest, keep)
+        surplus = selection.surplus + [folder + name for name in surplus_changes(names, newest, selection)]
         errors = []
         for name in surplus:
             try:

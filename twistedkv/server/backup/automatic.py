@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import errno
 import hashlib
+import math
 import os
 import shutil
 from collections.abc import Awaitable, Callable, Iterator
@@ -33,7 +34,8 @@ from twistedkv.config.types import Retention
 from twistedkv.errors import KVError
 from twistedkv.raft.node import RaftNode
 from twistedkv.server.backup.archive import Archive
-from twistedkv.server.backup.names import Backup, Taken
+from twistedkv.server.backup.changes import write_link
+from twistedkv.server.backup.names import Backup, Base, Link, Taken, positions_of
 from twistedkv.server.backup.place import PART_BYTES, BackupError, Directory, explained
 from twistedkv.server.backup.spans import spans_of
 from twistedkv.server.core.reads import ReadIndexQueue
@@ -43,13 +45,15 @@ from twistedkv.server.parts import Cluster
 from twistedkv.server.persistence.database import MemberState
 from twistedkv.server.persistence.quota import Quota
 from twistedkv.server.persistence.worker import StorageWorker
-from twistedkv.storage.backend import BackendError
+from twistedkv.state.apply import META_PARENT
+from twistedkv.storage.backend import BackendError, Bucket
 from twistedkv.waiting.periodic import PeriodicTask
 
 CHECKS_PER_INTERVAL: Final = 20
 MAX_CHECK_S: Final = 60.0  # between two checks of the directory
 RETRIES_PER_INTERVAL: Final = 10
 MAX_RETRY_S: Final = 600.0
+NEW_INTERVALS: Final = 2  # for so long after it has appeared, a backup counts for the interval of its date
 HANGS_S: Final = 600.0  # a backup that takes longer is logged
 PAUSE_S: Final = 0.02  # between two steps of copying, which take about 10 ms each
 
@@ -64,6 +68,14 @@ _log = Logger()
 class _Stored(NamedTuple):
     backup: Backup
     size_bytes: int
+
+
+class _Listing(NamedTuple):
+    """What the place has of the cluster's series."""
+
+    backups: list[Backup]
+    bases: list[Base]
+    newest: _Stored | None  # by its date, which is not after the current interval
 
 
 @dataclass(kw_only=True, eq=False)
@@ -98,6 +110,8 @@ class AutoBackup(PeriodicTask, Collector):
         super().__init__(self.clock, min(self.every_s / CHECKS_PER_INTERVAL, MAX_CHECK_S))
         self._started_s = 0.0
         self._has_listed = False  # whether the place could be read since the start
+        self._linked_series = ""  # the last series whose links this process has written
+        self._appeared_s: dict[Backup, float] | None = None  # when each was first listed, by the reactor's clock
         self._has_reported_hang = False  # of the current check
         self._gap_checks_wanted = 0  # the number of calls of check_changes()
         self._gap_checks_done = 0  # how many of those calls a finished check has dealt with
@@ -149,8 +163,11 @@ class AutoBackup(PeriodicTask, Collector):
         self._has_reported_hang = False
         series = await self._series()
         now_s = self.wall_s()
-        self._newest = await self.worker.run(self._find_newest, series, now_s)
-        is_due = await self._is_due(now_s)
+        listing = await self.worker.run(self._list, series, now_s)
+        self._newest = listing.newest
+        is_due = self._is_due(listing, now_s)
+        if listing.backups:  # their writer may not know all parents
+            await self._link_to_parents(series)
         gap_checks = self._gap_checks_wanted  # later calls are left to the next check
         if self._lacks_wanted_key() or (is_due and self._has_turn()):
             await self._back_up(series)
@@ -195,16 +212,37 @@ class AutoBackup(PeriodicTask, Collector):
             await self.ensure_series()
         return applier.series
 
-    async def _is_due(self, now_s: float) -> bool:
-        """Whether the current interval has no backup that changes can continue."""
-        if self._newest is None:
-            return True
-        backup = self._newest.backup
-        if self._interval_of(backup.taken_s) < self._interval_of(now_s):
-            return True
+    async def _link_to_parents(self, series: str) -> None:
+        """Record in the place which series this one was made from, so that a restore knows which one is newer."""
+        if self._linked_series == series:
+            return
+        meta = await self.state.database.run_after_flush(lambda backend: backend.records(Bucket.META))
+        parents = {
+            key.removeprefix(META_PARENT).decode(): last for key, last in meta.items() if key.startswith(META_PARENT)
+        }
+        for parent in sorted(parents.keys() - {series}):
+            link = Link(parent, int(parents[parent]), time_ms=int(self.wall_s() * 1000))
+            await self.worker.run(write_link, self.archive, series, link)
+        self._linked_series = series
+
+    def _is_due(self, listing: _Listing, now_s: float) -> bool:
+        """Whether the current interval has no backup that changes can continue.
+
+        A date in this interval is not enough: the backup may be from a time when a clock was ahead, or from before this
+        clock was set back. It must also have appeared lately, or have been the newest one at the member's start.
+        """
         # A member of an earlier release writes no base, and may be the first to write in every interval.
-        bases = await self.worker.run(self.archive.bases, backup.series)
-        return all(each.snapshot != backup.name for each in bases)
+        positions = {each: at for each, at in positions_of(listing.backups, listing.bases).items() if at.last}
+        seen_s = self.clock.seconds()
+        if self._appeared_s is None:
+            newest = max((each.last for each in positions.values()), default=0)
+            self._appeared_s = {each: -math.inf for each, at in positions.items() if at.last < newest}
+        self._appeared_s = {each: self._appeared_s.get(each, seen_s) for each in positions}
+        for backup, appeared_s in self._appeared_s.items():
+            is_new = seen_s - appeared_s < NEW_INTERVALS * self.every_s
+            if is_new and self._interval_of(backup.taken_s) == self._interval_of(now_s):
+                return False
+        return True
 
     def _interval_of(self, time_s: float) -> float:
         """The number of the interval that has this time of day."""
@@ -281,6 +319,7 @@ class AutoBackup(PeriodicTask, Collector):
         )
         key = self.archive.keyring.current if self.archive.keyring else None  # it may change during the write
         try:
+            await self._link_to_parents(copy.series)  # the series may have changed since this check began
             stored = await self.worker.run(self._write, copy, taken)
         finally:
             copy.discard(self.state.database)
@@ -289,14 +328,16 @@ class AutoBackup(PeriodicTask, Collector):
 
     # --- on the task's thread ----------------------------------------------------------------------------
 
-    def _find_newest(self, series: str, now_s: float) -> _Stored | None:
-        """The newest backup of the series."""
+    def _list(self, series: str, now_s: float) -> _Listing:
         of_cluster = [each for each in self.archive.backups() if each.cluster == f"{self.cluster.cluster_id:x}"]
         own = [each for each in of_cluster if each.series == series]
         if not self._has_listed:
             self._has_listed = True
             self._after_first_listing(series, other_series=len(of_cluster) - len(own))
-        for backup in reversed(own):
+        return _Listing(own, self.archive.bases(series), self._newest_of(own, now_s))
+
+    def _newest_of(self, backups: list[Backup], now_s: float) -> _Stored | None:
+        for backup in reversed(backups):
             if self._interval_of(backup.taken_s) > self._interval_of(now_s):  # a clock was wrong, or is wrong now
                 continue
             size_bytes = self.archive.place.size(backup.name)

@@ -25,7 +25,7 @@ from twistedkv.config.options import Config
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.raft.messages import Entry, EntryType
 from twistedkv.server.backup.archive import Archive
-from twistedkv.server.backup.names import Piece, folder_of
+from twistedkv.server.backup.names import BEFORE_BASES, Link, Piece, folder_of
 from twistedkv.server.backup.place import PART_BYTES, BackupError
 from twistedkv.state.v2.requests import decode_entry
 
@@ -125,6 +125,18 @@ def read_piece(archive: Archive, series: str, piece: Piece) -> Content:
     except (ValueError, KeyError, TypeError, struct.error) as error:
         raise BackupError(f"{archive.place}/{name} is damaged: {error}") from error
     return Content(options, _decoded(piece.first, records, body))
+
+
+def read_links(archive: Archive, series: str) -> list[Link]:
+    """The links of a series, oldest first."""
+    found = map(Link.named, archive.place.names(folder_of(series), after=BEFORE_BASES))
+    return sorted((each for each in found if each is not None), key=lambda each: each.time_ms)
+
+
+def write_link(archive: Archive, series: str, link: Link) -> None:
+    """Store a link, unless the series has one that says as much."""
+    if not any(each.parent == link.parent and each.last >= link.last for each in read_links(archive, series)):
+        archive.place.write(folder_of(series) + link.name, (), reread=False)
 
 
 def _encoded(head: str, batches: Sequence[Applied]) -> Iterator[bytes]:

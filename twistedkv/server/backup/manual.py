@@ -13,7 +13,7 @@ from typing import IO, NamedTuple
 from twistedkv.server.backup.archive import Archive, Fetched, no_progress, path_of
 from twistedkv.server.backup.location import Location
 from twistedkv.server.backup.names import Backup, Taken
-from twistedkv.server.backup.place import BackupError, Directory, Place, parts_of
+from twistedkv.server.backup.place import Directory, Place, parts_of
 from twistedkv.server.etcdfiles.database import SnapshotDamagedError
 from twistedkv.server.etcdfiles.packed import unpacked
 from twistedkv.server.etcdfiles.saved import revision_of, snapshot_status
@@ -68,18 +68,6 @@ def save_to_place(archive: Archive, downloaded: Downloaded, name: str) -> Backup
         return archive.add(taken, parts)
     archive.write(name, parts)
     return taken.as_backup(is_compressed=False)._replace(name=name)
-
-
-def newest_in(place: Place) -> Location:
-    """The newest snapshot in a place.
-
-    Raises:
-        BackupError: there is none, or the place cannot be listed.
-    """
-    backups = Archive(place, keyring=None).backups()  # listing them needs no key
-    if not backups:
-        raise BackupError(f"{place} has no snapshot")
-    return Location(place, backups[-1].name)
 
 
 @contextmanager

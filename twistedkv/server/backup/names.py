@@ -2,19 +2,21 @@
 
 A snapshot's name is like ``twistedkv-20261224T050000Z-r1234-8e9e05c52164694d-cdf818194e3a8c32-5be1f0a29c7d3e48.db``:
 time in UTC, revision, the IDs of the member and its cluster, as ``endpoint status`` prints them, and the cluster's
-series. So names sort by time. A snapshot has the format of ``snapshot save``; a compressed one ends with ``.db.gz``.
+series. A snapshot has the format of ``snapshot save``; a compressed one ends with ``.db.gz``. The time may be wrong.
 
 Several clusters can share a place. Their IDs follow from their URLs and are often equal, but the series is random
 (:mod:`twistedkv.state.cluster.levels`). Backups of etcd and of earlier releases have none. Their cluster is unknown,
 so a cluster with a series neither counts nor deletes them.
 
 The folder ``changes/SERIES`` has the *pieces* of the log. For each snapshot it also has an empty object, the *base*,
-whose name says where in the log the snapshot is.
+whose name says where in the log the snapshot is. Another empty object, a *link*, names the series that this one was
+made from.
 """
 
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable
 from datetime import UTC, datetime
 from typing import Final, NamedTuple
 
@@ -35,6 +37,7 @@ _PIECE: Final = re.compile(
     r"-(?P<checksum>[0-9a-f]{8})-(?P<member>[0-9a-f]{1,16})\.gz(?:\.part)?"
 )
 _BASE: Final = re.compile(r"base-(?P<last>\d+)-t(?P<time_ms>\d+)-(?P<snapshot>.+)")
+_LINK: Final = re.compile(r"follows-(?P<parent>[0-9a-f]{16})-(?P<last>\d+)-t(?P<time_ms>\d+)")
 
 
 class Backup(NamedTuple):
@@ -75,6 +78,11 @@ class Backup(NamedTuple):
     def is_compressed(self) -> bool:
         """Whether the name says so."""
         return self.name.removesuffix(INCOMPLETE).endswith(COMPRESSED)
+
+    @property
+    def plain_name(self) -> str:
+        """The name without compression. It stays the same if somebody packs or unpacks the snapshot."""
+        return self.name.removesuffix(COMPRESSED)
 
 
 class Taken(NamedTuple):
@@ -120,6 +128,32 @@ class Base(NamedTuple):
         """The name in the folder of the series."""
         return f"base-{self.last}-t{self.time_ms}-{self.snapshot}"
 
+    @property
+    def plain_name(self) -> str:
+        """The :attr:`Backup.plain_name` of the snapshot."""
+        return self.snapshot.removesuffix(COMPRESSED)
+
+
+class Link(NamedTuple):
+    """Says that a series was made from another one, for example by a restore."""
+
+    parent: str  # the other series
+    last: int  # the index up to which this series has the changes of the other one
+    time_ms: int  # since 1970; when this series began
+
+    @classmethod
+    def named(cls, name: str) -> Link | None:
+        """The link with this name in the folder of a series; None for any other object."""
+        found = _LINK.fullmatch(name)
+        if found is None:
+            return None
+        return cls(parent=found["parent"], last=int(found["last"]), time_ms=int(found["time_ms"]))
+
+    @property
+    def name(self) -> str:
+        """The name in the folder of the series. It sorts after :data:`BEFORE_BASES`."""
+        return f"follows-{self.parent}-{self.last}-t{self.time_ms}"
+
 
 class Piece(NamedTuple):
     """Consecutive entries of the log; see :mod:`twistedkv.server.backup.changes`. Pieces may overlap."""
@@ -155,6 +189,24 @@ class Piece(NamedTuple):
     def continues(self, index: int) -> bool:
         """Whether this piece has the entry that follows the one at ``index``."""
         return self.first <= index + 1 <= self.last
+
+
+class Position(NamedTuple):
+    """Sorts the snapshots of a series by the log. The time only decides between snapshots of the same state."""
+
+    revision: int
+    last: int
+    taken_s: float
+    name: str
+
+
+def positions_of(backups: Iterable[Backup], bases: Iterable[Base], unknown: int = 0) -> dict[Backup, Position]:
+    """The position of each snapshot. ``unknown`` is taken for the index of those that have no base."""
+    indexes = {each.plain_name: each.last for each in bases}
+    return {
+        each: Position(each.revision, indexes.get(each.plain_name, unknown), each.taken_s, each.name)
+        for each in backups
+    }
 
 
 def folder_of(series: str) -> str:

@@ -37,7 +37,7 @@ class Place(Protocol):
 
     @property
     def wants_compression(self) -> bool:
-        """Whether snapshots are compressed here. It never changes, because snapshots of the other kind are ignored."""
+        """Whether snapshots are compressed here. Snapshots of the other kind are restored, but never deleted."""
 
     def names(self, folder: str = "", after: str = "") -> list[str]:
         """The names above ``after`` in a folder, ascending. ``folder`` is empty or ends with a slash."""

@@ -21,9 +21,10 @@ from twistedkv.errors import MustStopError
 from twistedkv.raft.messages import SnapshotMeta
 from twistedkv.server.backup.archive import Archive, no_progress, path_of
 from twistedkv.server.backup.changes import Change, read_piece
+from twistedkv.server.backup.choice import History, Plan, choose
 from twistedkv.server.backup.names import Piece, folder_of
 from twistedkv.server.backup.place import PART_BYTES, BackupError
-from twistedkv.server.backup.spans import Moment, Plan, Target, choose
+from twistedkv.server.backup.spans import Moment, Target
 from twistedkv.server.etcdfiles.database import ClusterPart, EtcdFile, SnapshotDamagedError
 from twistedkv.server.etcdfiles.saved import OnProgress, verify_checksum
 from twistedkv.server.etcdfiles.writer import StateCopy
@@ -31,6 +32,7 @@ from twistedkv.server.persistence.timerecorder import TimeRecorder
 from twistedkv.server.snapshot.load import load_state, open_etcd_file
 from twistedkv.server.snapshot.offline import OfflineApplier
 from twistedkv.server.snapshot.restore import observed
+from twistedkv.state.apply import META_SERIES
 from twistedkv.state.cluster.members import Membership
 from twistedkv.state.v2.clusternodes import create_nodes
 from twistedkv.state.v2.records import load_store, records_of
@@ -49,7 +51,11 @@ class Restored(NamedTuple):
 
     series: str
     moment: Moment  # its time is that of the last change, or of the snapshot
-    is_vague: bool  # the next changes have no exact time, and may have been made before the target
+    requested_ms: int | None  # the target, if that was a time
+    next_ms: int | None  # this and the following are as in Plan
+    is_vague: bool
+    has_clock_step: bool
+    others: tuple[History, ...]
 
 
 class Rebuilt(NamedTuple):
@@ -81,6 +87,7 @@ def rebuilt(archive: Archive, target: Target, series: str, config: Config, progr
         config: any member's options. Those on which the results of entries depend are taken from the backups.
 
     Raises:
+        AmbiguousError: see :func:`choose`.
         BackupError: an object that it needs is missing or damaged; the message names it.
         BackendError, OSError: the temporary files cannot be written.
     """
@@ -90,20 +97,21 @@ def rebuilt(archive: Archive, target: Target, series: str, config: Config, progr
         fetched = snapshot.enter_context(archive.fetched(plan.snapshot.backup.name, progress))
         file = snapshot.enter_context(_verified(archive, plan, fetched.path, progress))
         if not plan.pieces:
-            yield Rebuilt(fetched.path, fetched.authority, Restored(plan.series, plan.snapshot.moment, is_vague=False))
+            yield Rebuilt(fetched.path, fetched.authority, _restored(plan, target, plan.snapshot.moment))
             return
 
         size_bytes = file.size_bytes
         directory = Path(database.enter_context(tempfile.TemporaryDirectory(prefix="twistedkv-restore-")))
         backend = database.enter_context(closing(_database_in(directory, archive.keyring)))
         backend.open()
-        backend.replace(observed(file.batches(_cluster_of(file), {}), size_bytes, progress))
+        marks = {META_SERIES: plan.series.encode()}  # so that the restored cluster knows which series it follows
+        backend.replace(observed(file.batches(_cluster_of(file), marks), size_bytes, progress))
         snapshot.close()
 
         def show_share(done: int, total: int) -> None:
             progress(size_bytes * done // total, size_bytes)
 
-        restored = _apply_pieces(archive, plan, target, backend, config, show_share)
+        restored = _restored(plan, target, _apply_pieces(archive, plan, backend, config, show_share))
 
         with closing(StateCopy(directory, is_encrypted=is_encrypted)) as copy:
             copy.begin(backend, now_ns=0)
@@ -115,6 +123,18 @@ def rebuilt(archive: Archive, target: Target, series: str, config: Config, progr
                 result.write(part)
                 progress(result.tell(), copy.size_bytes)
         yield Rebuilt(path_of(result), fetched.authority, restored)
+
+
+def _restored(plan: Plan, target: Target, reached: Moment) -> Restored:
+    return Restored(
+        series=plan.series,
+        moment=reached if plan.time_ms is None else reached._replace(time_ms=plan.time_ms),
+        requested_ms=target.time_ms,
+        next_ms=plan.next_ms,
+        is_vague=plan.is_vague,
+        has_clock_step=plan.has_clock_step,
+        others=plan.others,
+    )
 
 
 @contextmanager
@@ -138,13 +158,11 @@ def _database_in(directory: Path, keyring: Keyring | None) -> Backend:
     return encrypted(SQLBackend(SQLite(url)), keyring)
 
 
-def _apply_pieces(
-    archive: Archive, plan: Plan, target: Target, backend: Backend, config: Config, progress: OnProgress
-) -> Restored:
+def _apply_pieces(archive: Archive, plan: Plan, backend: Backend, config: Config, progress: OnProgress) -> Moment:
     """Bring a database with the snapshot of the plan to the target. The progress counts pieces."""
     options: dict[str, Any] = read_piece(archive, plan.series, plan.pieces[0]).options
     config = replace(config, value_cache_bytes=_CACHE_BYTES, **options)
-    replay = _Replay(backend, config, plan.snapshot.moment, target)
+    replay = _Replay(backend, config, plan.snapshot.moment, plan.target)
     for done, piece in enumerate(plan.pieces, 1):
         try:
             replay.apply(piece, read_piece(archive, plan.series, piece).changes)
@@ -155,15 +173,11 @@ def _apply_pieces(
             raise BackupError(f"{error}; {replay.moment.option} restores {replay.moment}") from error
         progress(done, len(plan.pieces))
     replay.flush()
-    return Restored(plan.series, replay.moment, replay.is_vague)
+    return replay.moment
 
 
 class _Replay:
-    """Applies entries to a database up to a target, as the apply queue of a member does, but without pauses.
-
-    Attributes:
-        is_vague: see :class:`Restored`.
-    """
+    """Applies entries to a database up to a position, as the apply queue of a member does, but without pauses."""
 
     def __init__(self, backend: Backend, config: Config, start: Moment, target: Target) -> None:
         loaded = load_state(backend, config)
@@ -173,7 +187,6 @@ class _Replay:
         times.begin(loaded.store.revision, loaded.last_second)
         self._offline = OfflineApplier(backend, loaded, times)
         self._applier = self._offline.applier
-        self.is_vague = False
 
     @property
     def moment(self) -> Moment:
@@ -184,7 +197,7 @@ class _Replay:
         """Apply the new entries of a piece, up to the target.
 
         Raises:
-            ValueError: the entries are from another history.
+            ValueError: the entries are from another history, or do not follow those before.
         """
         applier, store, target = self._applier, self._applier.store, self._target
         for change in changes:
@@ -195,9 +208,8 @@ class _Replay:
                 continue
             if store.revision == target.revision or applier.applied_index == target.last:
                 return
-            if target.time_ms is not None and change.time_ms > target.time_ms:
-                self.is_vague = not change.is_exact
-                return
+            if entry.index != applier.applied_index + 1:  # the result would be a state that never existed
+                raise ValueError(f"its entry {entry.index} does not follow the entry {applier.applied_index}")
             self._clock.time_ms = change.time_ms
             self._offline.apply(entry)
         if store.revision != piece.revision:

@@ -1,46 +1,56 @@
-"""Decides from the names in a place which objects ``--backup-keep`` no longer keeps."""
+"""Decides from the names in a place which objects ``--backup-keep`` no longer keeps.
+
+The position in the log says which backups are the newest. Their times only say to which hour, day and week they belong.
+"""
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from twistedkv.config.types import Retention
-from twistedkv.server.backup.names import Backup, Base, Piece
+from twistedkv.server.backup.names import Backup, Base, Piece, positions_of
+
+MAX_FACTOR: Final = 2  # after a wrong clock, at most this many times the requested number of backups are kept
 
 _HOUR_S: Final = 3600
 _DAY_S: Final = 24 * _HOUR_S
 _WEEK_S: Final = 7 * _DAY_S
 _MONDAY_S: Final = 4 * _DAY_S  # the first one in 1970
+_TRUSTED_AFTER_S: Final = 2 * _DAY_S
 
 
 class Selection(NamedTuple):
-    """What retention does with the snapshots in a place. All fields have names of snapshots."""
+    """What retention does with the snapshots in a place."""
 
-    surplus: list[str]  # to be deleted
-    remaining: set[str]  # all others, also those of other clusters
-    recent: set[str]  # those that remain together with the changes after them
+    surplus: list[str]  # the names of those to be deleted
+    remaining: set[str]  # the plain names of all others, also of those of other clusters
+    recent: set[str]  # the plain names of those that remain together with the changes after them
 
 
-def select_snapshots(snapshots: Sequence[Backup], newest: Backup, keep: Retention) -> Selection:
-    """Apply ``keep`` to the series of ``newest``.
-
-    Backups with a later time stay: the clock was wrong when they were written, or is wrong now.
+def select_snapshots(snapshots: Sequence[Backup], bases: Sequence[Base], newest: Backup, keep: Retention) -> Selection:
+    """Apply ``keep`` to the series of ``newest``. Backups that come after it in the log stay, and do not count.
 
     Args:
-        snapshots: all that the place has, also the incomplete ones, oldest first.
+        snapshots: all that the place has, also the incomplete ones.
+        bases: of the series.
     """
     of_cluster = [each for each in snapshots if each.cluster == newest.cluster]
     abandoned = [each for each in of_cluster if not each.is_complete and each.taken_s < newest.taken_s - _DAY_S]
-    own = [each for each in of_cluster if each.is_complete and each.series == newest.series and each <= newest]
+    of_series = [each for each in of_cluster if each.is_complete and each.series == newest.series]
+    positions = positions_of([*of_series, newest], bases, unknown=_index_of(newest, bases))
+    own = sorted((each for each in of_series if positions[each] <= positions[newest]), key=positions.__getitem__)
 
-    recent = {*own[-keep.newest :], *_last_of_each(own, _HOUR_S, keep.hours)}
-    kept = {*recent, *_last_of_each(own, _DAY_S, keep.days), *_last_of_each(own, _WEEK_S, keep.weeks)}
+    recent = {*_newest(own, keep.newest), *_newest(_last_of_each(own, _HOUR_S), keep.hours)}
+    kept = set(recent)
+    for period_s, count in ((_DAY_S, keep.days), (_WEEK_S, keep.weeks)):
+        kept.update(_of_long_periods(own, period_s, count))
     outdated = [each for each in own if each not in kept]
 
-    surplus = [each.name for each in (*abandoned, *outdated)]
-    remaining = {each.name for each in snapshots}.difference(surplus)
-    return Selection(surplus, remaining, recent={each.name for each in recent})
+    surplus = [*abandoned, *outdated]
+    remaining = {each.plain_name for each in set(snapshots).difference(surplus)}
+    return Selection([each.name for each in surplus], remaining, recent={each.plain_name for each in recent})
 
 
 def surplus_changes(names: Sequence[str], newest: Backup, selection: Selection) -> list[str]:
@@ -49,11 +59,13 @@ def surplus_changes(names: Sequence[str], newest: Backup, selection: Selection) 
     Args:
         names: all in the folder of the series, ascending.
     """
-    bases = [base for base in map(Base.named, names) if base is not None]
+    bases = bases_in(names)
     # The bases of later snapshots stay, because another member may have written these after they were listed.
-    orphans = [each.name for each in bases if each.snapshot not in selection.remaining and each.snapshot < newest.name]
+    end = (_index_of(newest, bases), newest.name)
+    earlier = [each for each in bases if (each.last, each.snapshot) < end]
+    orphans = [each.name for each in earlier if each.plain_name not in selection.remaining]
 
-    needed_after = min((each.last for each in bases if each.snapshot in selection.recent), default=0)
+    needed_after = min((each.last for each in bases if each.plain_name in selection.recent), default=0)
     old_pieces = []
     for name in names:
         piece = Piece.named(name)
@@ -63,8 +75,57 @@ def surplus_changes(names: Sequence[str], newest: Backup, selection: Selection) 
     return orphans + old_pieces[:-1]
 
 
-def _last_of_each(backups: Sequence[Backup], period_s: int, count: int) -> list[Backup]:
-    """The newest backup in each of the last ``count`` periods that have one. ``backups`` has the oldest first."""
-    by_period = {(each.taken_s - _MONDAY_S) // period_s: each for each in backups}
-    newest_first = list(reversed(by_period.values()))
-    return newest_first[:count]
+def bases_in(names: Sequence[str]) -> list[Base]:
+    """The bases among the names in the folder of a series."""
+    return [base for base in map(Base.named, names) if base is not None]
+
+
+def _index_of(backup: Backup, bases: Sequence[Base]) -> int:
+    return next((each.last for each in bases if each.plain_name == backup.plain_name), 0)
+
+
+def _newest(backups: Sequence[Backup], count: int) -> list[Backup]:
+    """The last ``count`` of backups that are in the order of the log, and those between them that do not count.
+
+    A backup does not count if it is dated after one that follows it, because one of the two clocks was wrong. Otherwise
+    the additional backups of a member with a wrong clock would displace the others.
+    """
+    kept: list[Backup] = []
+    counted = 0
+    earliest_s = math.inf
+    for backup in reversed(backups):
+        if counted == count or len(kept) == MAX_FACTOR * count:
+            break
+        kept.append(backup)
+        if backup.taken_s <= earliest_s:
+            earliest_s = backup.taken_s
+            counted += 1
+    return kept
+
+
+def _of_long_periods(backups: Sequence[Backup], period_s: int, count: int) -> list[Backup]:
+    """The last backup in each of ``count`` days or weeks.
+
+    After a leap of the dates, the clock may be wrong. So the periods since then count only after _TRUSTED_AFTER_S.
+    """
+    if not count:
+        return []
+    trusted = len(backups)
+    for number in reversed(range(1, len(backups))):
+        if abs(backups[-1].taken_s - backups[number].taken_s) > _TRUSTED_AFTER_S:
+            break
+        if abs(backups[number].taken_s - backups[number - 1].taken_s) > period_s + _DAY_S:
+            trusted = number
+            break
+    doubtful = _last_of_each(backups[trusted:], period_s)
+    return [*_newest(_last_of_each(backups[:trusted], period_s), count), *doubtful]
+
+
+def _last_of_each(backups: Sequence[Backup], period_s: int) -> list[Backup]:
+    """The last backup in each period that has one. Both lists are in the order of the log."""
+    last_ones = set({_period_of(each, period_s): each for each in backups}.values())
+    return [each for each in backups if each in last_ones]
+
+
+def _period_of(backup: Backup, period_s: int) -> float:
+    return (backup.taken_s - _MONDAY_S) // period_s

@@ -149,10 +149,21 @@ class Shipper(PeriodicTask, Collector):
         if first <= last <= log.last_index:
             self._noted = last
             time_s, is_replayed = self.times.time_of(last)
+            if is_replayed and not self._was_committed(last):
+                time_s = self.times.wall_s()
             is_exact = not (is_late or is_replayed)
             self.backlog.add(log.slice(first, last), int(time_s * 1000), is_exact, self.applier.store.revision)
             if self.backlog.size_bytes > self._due_bytes:  # by the next check, a burst could have filled the backlog
                 self.check_now()
+
+    def _was_committed(self, index: int) -> bool:
+        """Whether an entry is known to have been committed when the last process wrote the WAL for the last time.
+
+        Otherwise it may have been committed much later, or have replaced another entry. With the time of the WAL, it
+        would then be restored for moments at which it had not happened yet.
+        """
+        voters = [each for each in self.cluster.membership.members.values() if not each.is_learner]
+        return index <= self.times.wal_commit or [each.id for each in voters] == [self.cluster.member_id]
 
     def _is_due(self) -> bool:
         """Whether this member should write a piece now."""

@@ -1,14 +1,14 @@
-"""Finds out from the names in a place which moments can be restored, and from which objects."""
+"""Finds out from the names in a place which moments can be restored."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 from datetime import UTC, datetime
+from heapq import merge
 from typing import NamedTuple
 
 from twistedkv.server.backup.archive import Archive, Changes
 from twistedkv.server.backup.names import Backup, Piece
-from twistedkv.server.backup.place import BackupError
 
 
 class Moment(NamedTuple):
@@ -24,8 +24,7 @@ class Moment(NamedTuple):
         return cls(piece.last, piece.revision, piece.time_ms)
 
     def __str__(self) -> str:
-        time = datetime.fromtimestamp(self.time_ms // 1000, UTC).astimezone()
-        return f"{time:%Y-%m-%d %H:%M:%S} (revision {self.revision})"
+        return f"{time_text(self.time_ms)} (revision {self.revision})"
 
     @property
     def option(self) -> str:
@@ -45,6 +44,11 @@ class Target(NamedTuple):
         """Whether this is a revision or an index. Unlike a time, those start again in each series."""
         return self.revision is not None or self.last is not None
 
+    @property
+    def option(self) -> str:
+        """The option of ``snapshot restore`` for a target that is a position."""
+        return f"--rev {self.revision}" if self.last is None else f"--index {self.last}"
+
     def is_before(self, moment: Moment) -> bool:
         """Whether ``moment`` is too late."""
         return self._distance_to(moment) > 0
@@ -52,12 +56,6 @@ class Target(NamedTuple):
     def is_after(self, moment: Moment) -> bool:
         """Whether ``moment`` is too early."""
         return self._distance_to(moment) < 0
-
-    def needs_changes_after(self, moment: Moment) -> bool:
-        """Whether the changes that follow ``moment`` may be needed."""
-        if self.time_ms is not None:
-            return not self.is_before(moment)  # the next change may have the same time
-        return self.is_after(moment)
 
     def can_start_from(self, snapshot: Moment) -> bool:
         """Whether a snapshot has nothing that came after the target."""
@@ -102,7 +100,7 @@ class Span(NamedTuple):
             ends.append(self.snapshots[-1].moment)
         if self.pieces:
             ends.append(Moment.after(self.pieces[-1]))
-        return max(ends)._replace(time_ms=max(each.time_ms for each in ends))
+        return max(ends)
 
     @property
     def can_be_continued(self) -> bool:
@@ -110,16 +108,8 @@ class Span(NamedTuple):
         return bool(self.snapshots) and self.start.last > 0
 
 
-class Plan(NamedTuple):
-    """The objects from which a target is restored."""
-
-    series: str
-    snapshot: Snapshot
-    pieces: list[Piece]  # to be applied after the snapshot; the last one may go beyond the target
-
-
 def spans_of(archive: Archive, series: str = "") -> list[Span]:
-    """The spans of one series or of all. Those of a series are together, oldest first."""
+    """The spans of one series or of all. Those of a series are together, in the order of the log."""
     by_series: dict[str, list[Backup]] = {series: []} if series else {}
     for backup in archive.backups():
         name = backup.series or backup.cluster
@@ -143,105 +133,21 @@ def covering(pieces: Iterable[Piece], last: int) -> list[Piece]:
     return chain
 
 
-def choose(archive: Archive, target: Target, series: str = "") -> Plan:
-    """The last snapshot before the target, and the pieces that lead from there to the target.
-
-    A time after the end of a series means that end, because a cluster without changes writes no pieces.
-
-    Raises:
-        BackupError: the target is in a gap or outside the backups, or several series have it.
-    """
-    place = str(archive.place)
-    spans = spans_of(archive, series)
-    if not any(each.snapshots for each in spans):
-        raise BackupError(f"{place} has no snapshot" + (f" of the series {series}" if series else ""))
-    meant = _with_printed_time(target, _earliest(spans))
-    span = _choose_span(place, spans, meant)
-    _check_reaches(place, [each for each in spans if each.series == span.series], span, meant)
-    usable = [each for each in span.snapshots if meant.can_start_from(each.moment)]
-    snapshot = usable[-1] if usable else span.snapshots[0]
-    return Plan(span.series, snapshot, _pieces_up_to(target, snapshot.moment, span.pieces))
-
-
-# --- choosing ------------------------------------------------------------------------------------------------
-
-
-def _choose_span(place: str, spans: list[Span], target: Target) -> Span:
-    """The last span that has begun by the target, in the only series that can be meant."""
-    last_begun = {each.series: each for each in spans if not target.is_before(each.start)}
-    candidates = list(last_begun.values())
-    if not candidates:
-        raise BackupError(f"the backups in {place} begin later, at {_earliest(spans)}")
-    if target.is_position:
-        reaching = [each for each in candidates if not target.is_after(each.end)]
-        candidates = reaching or candidates
-    else:  # a series that had ended gives way to its successor
-        youngest_began_ms = max(_began_ms(spans, each.series) for each in candidates)
-        lasting = [each for each in candidates if each.end.time_ms >= youngest_began_ms]
-        candidates = lasting or candidates  # after a clock was set back, a series can end before it began
-    if len(candidates) > 1:
-        names = " and ".join(each.series for each in candidates)
-        raise BackupError(f"{place} has the series {names}; see snapshot list, and choose one with --series")
-    return candidates[0]
-
-
-def _earliest(spans: list[Span]) -> Moment:
-    return min((each.start for each in spans), key=lambda start: start.time_ms)
-
-
-def _with_printed_time(target: Target, earliest: Moment) -> Target:
-    """Times are printed in whole seconds. So the time that is printed for the earliest moment means that moment."""
-    printed_ms = earliest.time_ms - earliest.time_ms % 1000
-    return Target(time_ms=earliest.time_ms) if target.time_ms == printed_ms else target
-
-
-def _began_ms(spans: list[Span], series: str) -> int:
-    return min(each.start.time_ms for each in spans if each.series == series)
-
-
-def _check_reaches(place: str, of_series: list[Span], span: Span, target: Target) -> None:
-    """Raise BackupError unless ``span``, which has begun by the target, can restore the target."""
-    is_beyond = target.is_after(span.end)
-    is_last = span is of_series[-1]
-    if not span.snapshots or (is_beyond and not is_last):
-        raise BackupError(f"{place} has a gap: {_describe_gap(of_series, span)}")
-    if is_beyond and target.is_position:
-        raise BackupError(f"the backups in {place} end earlier, at {span.end}")
-
-
-def _describe_gap(of_series: list[Span], span: Span) -> str:
-    following = of_series.index(span) + 1
-    earlier = [each for each in of_series[:following] if each.snapshots]
-    later = [each for each in of_series[following:] if each.snapshots]
-    text = "no snapshot comes before these changes"
-    if earlier:
-        end = earlier[-1].end
-        text = f"the changes after {end} are missing; {end.option} restores that moment"
-    if later:
-        text += f"; the backups continue at {later[0].start}"
-    return text
-
-
-def _pieces_up_to(target: Target, start: Moment, pieces: list[Piece]) -> list[Piece]:
-    needed = []
-    reached = start
-    for piece in covering(pieces, start.last):
-        if not target.needs_changes_after(reached):
-            break
-        needed.append(piece)
-        reached = Moment.after(piece)
-    return needed
+def time_text(time_ms: int) -> str:
+    """A time in this machine's zone, to the second."""
+    time = datetime.fromtimestamp(time_ms // 1000, UTC).astimezone()
+    return f"{time:%Y-%m-%d %H:%M:%S}"
 
 
 # --- the spans of one series ---------------------------------------------------------------------------------
 
 
 def _spans_of_series(series: str, backups: list[Backup], changes: Changes) -> list[Span]:
-    bases = {each.snapshot: each for each in changes.bases}
+    bases = {each.plain_name: each for each in changes.bases}
     with_base = []
     without_base = []  # of an earlier release, or the writer was killed before it wrote the base
     for backup in backups:
-        base = bases.get(backup.name)
+        base = bases.get(backup.plain_name)
         if base is None:
             without_base.append(Snapshot(Moment(0, backup.revision, int(backup.taken_s * 1000)), backup))
         else:
@@ -250,18 +156,29 @@ def _spans_of_series(series: str, backups: list[Backup], changes: Changes) -> li
     spans = _joined(series, with_base, changes.pieces)
     reached = spans[-1].end.last if spans else 0
     for snapshot in without_base:
-        time_ms = snapshot.moment.time_ms
-        if not any(each.start.time_ms <= time_ms <= each.end.time_ms for each in spans):
+        if not any(_rank(each.start) <= _rank(snapshot.moment) <= _rank(each.end) for each in spans):
             spans.append(Span(series, [snapshot], []))
-    spans.sort(key=lambda each: (each.start.revision, each.start.time_ms))
+    spans = _in_order(spans)
 
     stranded = [each for each in changes.pieces if each.last > reached]
     if stranded:
-        # If no snapshot has a base, only the times tell whether the newest snapshot has these changes.
-        are_in_a_snapshot = not reached and bool(spans) and stranded[-1].time_ms <= spans[-1].end.time_ms
+        ends_without_base = bool(spans) and not spans[-1].end.last
+        are_in_a_snapshot = ends_without_base and _rank(Moment.after(stranded[-1])) <= _rank(spans[-1].end)
         if not are_in_a_snapshot:
             spans.append(Span(series, [], stranded))
     return spans
+
+
+def _rank(moment: Moment) -> tuple[int, int]:
+    """Compares moments of which one has no index. The time only decides between those with the same revision."""
+    return moment.revision, moment.time_ms
+
+
+def _in_order(spans: list[Span]) -> list[Span]:
+    """Sort the snapshots without a base in among the other spans, which keep their order."""
+    with_base = [each for each in spans if each.start.last]
+    without_base = sorted((each for each in spans if not each.start.last), key=lambda each: _rank(each.start))
+    return list(merge(with_base, without_base, key=lambda each: _rank(each.start)))
 
 
 def _joined(series: str, snapshots: list[Snapshot], pieces: list[Piece]) -> list[Span]:

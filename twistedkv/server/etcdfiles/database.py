@@ -26,7 +26,15 @@ from twistedkv.pb.rpc_pb2 import AlarmMember
 from twistedkv.raft.messages import SnapshotMeta
 from twistedkv.server.etcdfiles.bbolt import BoltError, BoltReader, Bytes, Leaf, ascend
 from twistedkv.server.integrity.records import DECODERS
-from twistedkv.state.apply import CLUSTER_VERSION, DOWNGRADE, META_APPLIED_INDEX, META_APPLIED_TERM, META_INSTALLED
+from twistedkv.state.apply import (
+    CLUSTER_VERSION,
+    DOWNGRADE,
+    META_APPLIED_INDEX,
+    META_APPLIED_TERM,
+    META_INSTALLED,
+    META_PARENT,
+    META_SERIES,
+)
 from twistedkv.state.cluster.downgrade import Downgrade
 from twistedkv.state.cluster.levels import SERIES_FORMAT
 from twistedkv.state.cluster.members import MemberInfo, Membership
@@ -239,6 +247,8 @@ class EtcdFile:
             batch.rows.append(_without_key(last))
         for name, text in {**meta_records(cluster, main_of(last), compacted, self.compaction_done), **marks}.items():
             batch.records[Bucket.META, name] = text
+        if self.series and META_SERIES not in marks:  # the data goes to a new series
+            batch.records[Bucket.META, META_PARENT + self.series.encode()] = b"%d" % self.index
         yield batch
 
     def rows(self) -> Iterator[RevisionRow]:

@@ -110,7 +110,10 @@ class OutgoingSnapshots:
         try:
             if wanted():
                 # A member of etcd would also store the times, and its ``Hash`` would differ from that of others.
-                with_times = self.state.applier.feature_level > FIRST_LEVEL
+                # Ours need them at any level, because a member that has lost the series would begin a new one.
+                version = self.peers.version(member)
+                is_ours = version is not None and version.is_ours
+                with_times = is_ours or self.state.applier.feature_level > FIRST_LEVEL
                 copy = await copy_state(self.state, self.directory, wanted, with_times, for_member=True)
         except (OSError, BackendError, KVError) as error:
             _log.error("cannot create a snapshot for {member:x}, will retry: {error}", member=member, error=error)

@@ -137,6 +137,31 @@ class AutoBackupTests(WiredCase):
         self.run_for(EVERY_S / 2)
         self.assertEqual(self.files(), before)
 
+    def test_backups_from_the_future(self) -> None:
+        """When their time has come, they do not stand in for new ones, not even after a restart."""
+        (alone,) = self.started(1)
+        task = self.tasks[alone.member_id]
+        task.wall_s = lambda: self.clock.seconds() + 5 * EVERY_S
+        self.run_for(2.5 * EVERY_S)
+        task.wall_s = self.clock.seconds
+        for number in range(5):
+            self.done(alone.put(b"k"))
+            self.run_for(EVERY_S)
+            self.assertIn(f"-r{number + 2}-", "".join(self.files()))
+            if number == 3:
+                task.stopService()
+                self.back_up(alone)
+
+    def test_one_member_with_a_wrong_clock(self) -> None:
+        """It writes one more backup in each interval, and the others do not answer each with another one."""
+        first, *_ = self.started()
+        self.tasks[first.member_id].wall_s = lambda: self.clock.seconds() + 1000 * EVERY_S
+        for _ in range(17):
+            self.done(self.leader().put(b"k"))
+            self.run_for(EVERY_S / 6)
+        self.assertLessEqual(len(self.files()), 7)
+        self.assertEqual(len([each for each in self.writers() if each != first.member_id]), 3)
+
     def test_unrelated_servers_with_equal_ids(self) -> None:
         """A server neither skips its backup because of another one's, nor deletes that."""
         for name in ("one", "two"):
@@ -151,11 +176,11 @@ class AutoBackupTests(WiredCase):
             self.stop(alone)
 
     def test_the_series_is_in_snapshots(self) -> None:
-        """A member that has missed the entry with the series gets it with the leader's snapshot."""
+        """A member that has missed the entry with the series gets it with the leader's snapshot, at any level."""
         self.cluster(snapshot_count="20", experimental_snapshot_catchup_entries="5")
         absent = self.followers()[0]
         super().crash(absent)
-        self.set_series(2)
+        self.set_series(1)
         for _ in range(50):
             self.done(self.leader().put(b"k"))
         self.run_for(5.0)

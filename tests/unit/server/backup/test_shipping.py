@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import gzip
 import json
+import os
+import re
 import tempfile
 from contextlib import closing
 from datetime import UTC, datetime
@@ -17,6 +19,7 @@ from tests.support.station import HeldWorker, Station
 from tests.support.storage.databases import sqlite_at
 from tests.support.wires import WiredCase, founder
 from tests.unit.server.backup.support import MemoryPlace, tasks_of
+from twistedkv.cli.admin import moments
 from twistedkv.cli.main import main
 from twistedkv.config.load import load_config
 from twistedkv.pb import rpc_pb2 as pb
@@ -25,13 +28,15 @@ from twistedkv.pb.raft_pb2 import ConfChange, ConfChangeRemoveNode
 from twistedkv.server.backup import backlog, shipping
 from twistedkv.server.backup.archive import Archive
 from twistedkv.server.backup.automatic import AutoBackup
+from twistedkv.server.backup.choice import choose
 from twistedkv.server.backup.names import Piece, Taken, folder_of
 from twistedkv.server.backup.place import BackupError
 from twistedkv.server.backup.replay import restore_moment
 from twistedkv.server.backup.shipping import Shipper
-from twistedkv.server.backup.spans import Target, choose, spans_of
+from twistedkv.server.backup.spans import Target, spans_of
 from twistedkv.server.ids import META_CLUSTER
 from twistedkv.server.snapshot.load import load_state
+from twistedkv.state.apply import META_PARENT
 from twistedkv.state.cluster.levels import level_entry
 from twistedkv.state.v2.records import records_of
 from twistedkv.storage.backend import MAX_MAIN, Backend, Bucket, last_of
@@ -62,6 +67,7 @@ class ShippingTests(WiredCase):
         self.tasks: dict[int, tuple[Shipper, AutoBackup]] = {}
         self.threads: dict[int, HeldWorker] = {}
         self.random = Random(1)
+        self.answers = ""  # to the questions of a command
 
     def started(self, size: int = 3, **options: str) -> Station:
         """Start a cluster, and return its leader when there is a snapshot."""
@@ -105,7 +111,7 @@ class ShippingTests(WiredCase):
         return text
 
     def tkv(self, command: str, *options: str) -> Result:
-        return CliRunner().invoke(main, ("snapshot", command, str(self.place), *options))
+        return CliRunner().invoke(main, ("snapshot", command, str(self.place), *options), input=self.answers)
 
     def restore(self, *options: str) -> Result:
         self.data = Path(tempfile.mkdtemp(dir=self.place.parent))
@@ -159,10 +165,10 @@ class ShippingTests(WiredCase):
     def test_any_moment(self) -> None:
         """Every kind of state is as it was, across changes of leader, new snapshots and an outage of the place."""
         self.started(backup_every="1m", enable_v2="true", value_cache_bytes="0")
-        moments = {}
+        states = {}
         for number in range(10):
             self.change_all(number)
-            moments[self.now()] = self.state()
+            states[self.now()] = self.state()
             if number in (2, 7):
                 self.crash(leader := self.leader())
                 self.leader()
@@ -174,10 +180,10 @@ class ShippingTests(WiredCase):
             self.run_for(7.0)
         self.run_for(4.0)
         self.assertEqual(len(self.spans()), 1, self.spans())
-        for time, state in moments.items():
+        for time, state in states.items():
             self.assertEqual(self.restored("--at", time), state, time)
         self.assertEqual(self.restored(), self.state())
-        state = list(moments.values())[4]
+        state = list(states.values())[4]
         self.assertEqual(self.restored("--rev", str(state["revisions"][0]))["keys"], state["keys"])
 
     def test_who_ships(self) -> None:
@@ -319,7 +325,8 @@ class ShippingTests(WiredCase):
             operations = [{"request_put": {"key": b"k"}}, {"request_range": {"key": b"k", "revision": 99}}]
             self.done(alone.propose(InternalRaftRequest(txn={"success": operations})))
             self.run_for(11.0)
-            self.assertEqual(self.restored()["revisions"][0], revision)
+            series = alone.member.state.applier.series
+            self.assertEqual(self.restored("--series", series)["revisions"][0], revision)
             self.stop(alone)
             self.run_for(1.0)
 
@@ -340,12 +347,99 @@ class ShippingTests(WiredCase):
             self.ship(alone)
             self.put(1, 12.0)
             self.assertNotEqual(applier.series, old["series"])
-            self.assertEqual(self.restored(), self.state())
+            self.put(1, 12.0)
+            # The first one has taken the place of the original, but the second one has only that as its parent, too.
+            self.assertEqual(self.restored(*(("--series", applier.series) if count else ())), self.state())
             self.stop(alone)
             self.run_for(5.0)
         self.assertEqual(self.restored("--at", time), state)
         self.assertIn("--series", self.refused("--rev", "2"))
+        self.assertEqual(self.refused().count("--series"), 2)
         self.assertEqual(self.restored("--series", old["series"]), state)
+
+    def test_a_change_of_the_series(self) -> None:
+        """If the log goes on under another series, the newest moment is in that one."""
+        leader = self.started(1)
+        self.put(1, 11.0)
+        self.done(leader.propose(level_entry(2, "f" * 16)))
+        self.put(1, 12.0)
+        self.assertEqual((self.restored(), len(self.spans())), (self.state(), 2))
+
+    def test_a_series_that_is_replaced_during_a_backup(self) -> None:
+        """That is usual at the first start. The snapshot of the new series does not appear without its link."""
+        leader = self.started(1, backup_every="1m")
+        _, backup = self.tasks[leader.member_id]
+        backup.worker.held = True
+        self.run_for(61.0)
+        self.done(leader.propose(level_entry(2, "f" * 16)), leader.put(b"k"))
+        backup.worker.release()
+        self.until(lambda: list(self.place.glob(f"*{'f' * 16}.db")))
+        self.assertEqual(self.restored(), self.state())
+
+    def test_an_empty_member_in_the_same_place(self) -> None:
+        """Each command lists both series. On a terminal, it asks."""
+        self.started(1)
+        self.put(3, 11.0)
+        state, (old,) = self.state(), self.spans()
+        self.stop(self.leader())
+        self.directory = Path(self.mktemp())
+        self.cluster(1, backup_dir=str(self.place), **OPTIONS)
+        self.done(self.leader().propose(level_entry(2, "f" * 16)))
+        self.ship(self.leader())
+        self.run_for(2.0)
+        for text in (self.refused(), str(self.tkv("status").exception)):
+            self.assertEqual(re.findall(r"--series (\w+)", text), [old["series"], "f" * 16])
+        self.assertEqual(self.tkv("status", "--series", old["series"]).exit_code, 0)
+        self.patch(moments, "_can_ask", lambda: True)
+        self.answers = "3\n1\n"
+        self.assertEqual(self.restored(), state)
+
+    def test_a_restored_member_knows_its_parent(self) -> None:
+        """It records that in the place, so that the next restore need not ask."""
+        self.started(1)
+        self.put(3, 11.0)
+        (old,) = self.spans()
+        self.stop(self.leader())
+        self.restored()
+        with closing(sqlite_at(self.data / "twistedkv.db")) as backend:
+            backend.open()
+            key = META_PARENT + old["series"].encode()
+            last = backend.records(Bucket.META)[key]
+        self.directory = Path(self.mktemp())
+        (alone,) = self.cluster(1, backup_dir=str(self.place), **OPTIONS)
+        alone.member.state.applier.store.record(Bucket.META, key, last)
+        self.done(self.leader().propose(level_entry(2, "f" * 16)))
+        state = self.state()
+        self.ship(alone)
+        self.run_for(2.0)
+        self.assertEqual((int(last), self.restored()), (old["to"]["index"], state))
+
+    def test_the_distance_is_shown(self) -> None:
+        """The command says how long before the requested time the backups end."""
+        self.started(1)
+        self.put(1, 11.0)
+        later = datetime.fromtimestamp(self.clock.seconds() + 3 * 3600, UTC)
+        self.assertIn("3h before", self.restore("--at", later.isoformat()).output)
+
+    def test_an_entry_that_is_committed_after_a_restart(self) -> None:
+        """It is not restored for the time at which it was only in one member's log."""
+        leader = self.started()
+        self.put(1, 14.0)
+        state, followers = self.state(), self.followers()
+        for station in followers:
+            self.crash(station)
+        leader.put(b"late")
+        self.run_for(0.2)
+        self.crash(leader)
+        for path in self.directory.rglob("*.wal"):
+            os.utime(path, (self.clock.seconds(),) * 2)
+        self.run_for(5.0)
+        time = self.now()
+        self.restart(leader)
+        self.start(followers[0])
+        self.run_for(25.0)
+        self.assertNotEqual(self.restored(), state)
+        self.assertEqual(self.restored("--at", time), state)
 
     def test_no_snapshot_in_another_history(self) -> None:
         """A member that has gone back in time writes no snapshot before it has a series of its own."""

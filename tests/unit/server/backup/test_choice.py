@@ -1,0 +1,212 @@
+"""Which state a request means, in places with several series and with times from wrong clocks."""
+
+from __future__ import annotations
+
+from hypothesis import given, settings
+from hypothesis import strategies as st
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.unit.server.backup.support import MemoryPlace
+from twistedkv.config.load import load_config
+from twistedkv.raft.messages import Entry
+from twistedkv.server.backup.archive import Archive
+from twistedkv.server.backup.changes import Applied, options_of, write_link, write_piece
+from twistedkv.server.backup.choice import AmbiguousError, choose, newest_snapshot
+from twistedkv.server.backup.names import Link, Taken
+from twistedkv.server.backup.place import BackupError
+from twistedkv.server.backup.spans import Target
+
+A, B, C = (letter * 16 for letter in "abc")
+START_S, YEAR_S = 1_800_000_000, 365 * 86_400
+OPTIONS = options_of(load_config({}, {}))
+
+
+def at(second: float) -> Target:
+    return Target(time_ms=int((START_S + second) * 1000))
+
+
+class ChoiceCase(SynchronousTestCase):
+    """Times are in seconds after START_S. Each entry makes a revision, so its index is that revision."""
+
+    def setUp(self) -> None:
+        self.place = MemoryPlace()
+        self.archive = Archive(self.place, None)
+        self.last = dict.fromkeys((A, B, C), 1)
+        self.clusters = {A: 1, B: 2, C: 3}
+
+    def snapshot(self, second: float, series: str = A) -> str:
+        time_s, last = START_S + second, self.last[series]
+        return self.archive.add(Taken(time_s, time_s, last, last, 1, self.clusters[series], series), []).name
+
+    def piece(self, *seconds: float, series: str = A, is_exact: bool = True) -> None:
+        batches = []
+        for second in seconds:
+            index = self.last[series] = self.last[series] + 1
+            batches.append(Applied([Entry(1, index, b"")], at(second).time_ms, is_exact, index))
+        write_piece(self.archive, batches, series=series, member_id=1, options=OPTIONS)
+
+
+class TimeTests(ChoiceCase):
+    def index_at(self, second: float) -> int:
+        return choose(self.archive, at(second)).target.last
+
+    def choices_at(self, second: float) -> list[int]:
+        error = self.assertRaises(AmbiguousError, choose, self.archive, at(second))
+        for each in error.choices:
+            self.assertIn(f"--index {each.target.last}", str(error))
+        return [each.target.last for each in error.choices]
+
+    def test_a_short_step_ahead(self) -> None:
+        """A change that is dated in the future does not hide those after it."""
+        self.snapshot(0)
+        self.piece(1)
+        self.piece(312, 13, 14)
+        self.piece(25, 27)
+        self.assertEqual(self.index_at(26), 6)
+
+    def test_a_time_that_was_shown_twice(self) -> None:
+        """Both states are offered. Times before and after the confusion need no question."""
+        self.snapshot(0)
+        for times in ((5, 10), (320,), (30, 40), (400, 410)):
+            self.piece(*times)
+        self.assertEqual(self.choices_at(35), [3, 5])
+        self.assertEqual(self.choices_at(330), [4, 6])
+        self.assertEqual((self.index_at(7), self.index_at(405)), (2, 7))
+
+    def test_a_clock_that_was_behind(self) -> None:
+        """Changes with a date long ago are not taken for earlier than the requested time."""
+        self.snapshot(0)
+        for times in ((5, 10), (-YEAR_S, -YEAR_S + 5), (100, 110)):
+            self.piece(*times)
+        self.assertEqual(self.choices_at(7), [2, 5])
+        self.assertEqual(self.choices_at(50), [3, 5])
+        self.assertEqual(self.choices_at(-50), [5])
+        self.assertEqual(self.index_at(105), 6)
+
+    def test_snapshots_with_wrong_dates(self) -> None:
+        """The changes say when the cluster had their state, and the log says which snapshot is the newest."""
+        self.snapshot(0)
+        self.piece(10)
+        self.snapshot(YEAR_S)
+        self.piece(20, 30)
+        newest = self.snapshot(-YEAR_S)
+        self.piece(40)
+        self.assertEqual([self.index_at(each) for each in (5, 15, 25, 35, 45)], [1, 2, 3, 4, 5])
+        self.assertEqual(newest_snapshot(self.archive).name, newest)
+        self.assertEqual(choose(self.archive, Target()).time_ms, at(40).time_ms)
+
+    def test_members_that_differ_a_little(self) -> None:
+        """That is no reason to ask, and neither is a change that was shipped late without an exact time."""
+        self.snapshot(0)
+        self.piece(10.4)
+        self.piece(10.1, 15)
+        self.piece(60, is_exact=False)
+        self.piece(21, 30)
+        self.assertEqual((self.index_at(10.2), self.index_at(25)), (1, 6))
+        self.assertTrue(choose(self.archive, at(18)).is_vague)
+
+    def test_few_pieces_are_read(self) -> None:
+        """The names of the others are enough."""
+        self.snapshot(0)
+        for second in range(10, 200, 10):
+            self.piece(second, second + 5)
+        for name in self.place.objects:
+            if "-r21-" not in name:
+                self.place.objects[name] = b"damaged"
+        self.assertEqual(self.index_at(102), 20)
+
+    @settings(max_examples=100, deadline=None)
+    @given(st.sampled_from([-YEAR_S, -300, 300, YEAR_S]), st.integers(0, 8), st.integers(1, 4), st.integers(0, 130))
+    def test_any_wrong_clock(self, offset_s: int, first: int, count: int, second: int) -> None:
+        """If a clock was wrong for some pieces, no later change is restored unasked, and no rightly dated one lacks."""
+        self.setUp()
+        self.snapshot(0)
+        true_s, right_s = [], []
+        for number in range(12):
+            times = [10 * number + 3, 10 * number + 8]
+            is_wrong = first <= number < first + count
+            self.piece(*(each + offset_s * is_wrong for each in times))
+            true_s += times
+            right_s += [] if is_wrong else times
+        try:
+            offered = [self.index_at(second)]
+        except AmbiguousError as error:
+            offered = [each.target.last for each in error.choices]
+        highest = 1 + sum(each <= second for each in true_s)
+        lowest = max((2 + true_s.index(each) for each in right_s if each <= second), default=1)
+        self.assertTrue(any(lowest <= each <= highest for each in offered), offered)
+
+
+class SeriesTests(ChoiceCase):
+    """The series A has changes until the second 20, and ends at the index 3."""
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.snapshot(0)
+        self.piece(10, 20)
+
+    def restore(self, series: str, parent: str, last: int, second: float) -> None:
+        self.last[series] = last
+        write_link(self.archive, series, Link(parent, last, at(second).time_ms))
+        self.snapshot(second, series)
+
+    def meant(self, target: Target) -> list[str]:
+        try:
+            return [choose(self.archive, target).series]
+        except AmbiguousError as error:
+            return sorted(each.series for each in error.choices)
+
+    def test_an_unrelated_series(self) -> None:
+        """It never wins by being later, or by having more changes."""
+        self.snapshot(100, B)
+        self.assertEqual([self.meant(each) for each in (Target(), at(200), at(50))], [[A, B], [A, B], [A]])
+        self.assertRaises(AmbiguousError, newest_snapshot, self.archive)
+        self.assertEqual([each.series for each in choose(self.archive, Target(revision=3)).others], [B])
+        self.piece(110, 120, 130, series=B)
+        self.assertEqual(self.meant(Target()), [A, B])
+        self.assertEqual(choose(self.archive, Target(), A).pieces[-1].last, 3)
+
+    def test_one_restore_after_the_other(self) -> None:
+        """Each series has its time, and the last one has the newest moment."""
+        self.restore(B, A, 3, 100)
+        self.restore(C, B, 3, 200)
+        self.assertEqual([self.meant(each) for each in (at(15), at(50), at(150), Target())], [[A], [A], [B], [C]])
+
+    def test_a_restore_of_an_earlier_moment(self) -> None:
+        """It takes the place of the original once it is used."""
+        self.restore(B, A, 2, 100)
+        self.assertEqual(self.meant(Target()), [A, B])
+        self.piece(110, series=B)
+        self.assertEqual(self.meant(Target()), [B])
+
+    def test_a_trial_beside_the_original(self) -> None:
+        """It does not take the place of a cluster that has gone on, with or without changes."""
+        self.restore(B, A, 3, 100)
+        self.piece(300, series=B)
+        self.snapshot(200)
+        self.assertEqual(self.meant(Target()), [A, B])
+
+    def test_a_cluster_that_changes_its_series(self) -> None:
+        """The new series is the newer one, whatever the clocks say."""
+        self.clusters[B] = self.clusters[A]
+        self.restore(B, A, 3, -YEAR_S)
+        self.assertEqual(self.meant(Target()), [B])
+
+    def test_deleted_backups_of_a_successor(self) -> None:
+        """The end of its parent does not stand in for them."""
+        write_link(self.archive, B, Link(A, 3, at(100).time_ms))
+        self.snapshot(500, B)
+        self.assertIn("begin later", str(self.assertRaises(BackupError, choose, self.archive, at(300))))
+
+
+class CopyTests(ChoiceCase):
+    def test_a_copy_in_another_kind_of_place(self) -> None:
+        """Snapshots are found with both endings, also if they were unpacked, and only once if both exist."""
+        name = self.snapshot(0)
+        self.piece(10)
+        self.place.wants_compression = False
+        self.assertEqual(choose(self.archive, Target()).snapshot.backup.name, name)
+        self.place.objects[name.removesuffix(".gz")] = b""
+        plan = choose(self.archive, Target())
+        self.assertEqual((plan.snapshot.backup.name + ".gz", len(plan.pieces)), (name, 1))
+        self.assertEqual(len(self.archive.backups()), 1)

@@ -1,0 +1,378 @@
+"""Chooses the history and the objects for a restore, or lists the histories that could be meant.
+
+Only the series and the index in the log say which state is newer. Times come from the members' clocks, which may have
+been wrong. So a time is first translated to an index, and that fails if the clocks have shown the time more than once.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import groupby
+from typing import Final, NamedTuple
+
+from twistedkv.server.backup.archive import Archive
+from twistedkv.server.backup.changes import read_links, read_piece
+from twistedkv.server.backup.names import Backup, Link, Piece
+from twistedkv.server.backup.place import BackupError
+from twistedkv.server.backup.spans import Moment, Snapshot, Span, Target, covering, spans_of, time_text
+
+SKEW_MS: Final = 1000  # times that go back by no more than this are a normal difference between the members' clocks
+_PIECE_MS: Final = 3_600_000  # far more than the time between the first and the last entry of a usual piece
+
+
+class Choice(NamedTuple):
+    """One of the things that a request could mean."""
+
+    series: str
+    target: Target
+    options: str  # of the command, which request exactly this
+    description: str
+
+
+class AmbiguousError(BackupError):
+    """It is not certain which state is meant. The message lists the choices.
+
+    Attributes:
+        reason: the message without that list.
+    """
+
+    def __init__(self, reason: str, choices: list[Choice]) -> None:
+        lines = "".join(f"\n  {each.options}: {each.description}" for each in choices)
+        super().__init__(f"{reason}; choose with these options:{lines}")
+        self.reason = reason
+        self.choices = choices
+
+
+class History(NamedTuple):
+    """All that a place has of one series."""
+
+    series: str
+    spans: list[Span]  # in the order of the log
+    links: list[Link]  # oldest first
+
+    def __str__(self) -> str:
+        text = f"{self.spans[0].start} to {self.end}"
+        parents = sorted({each.parent for each in self.links})
+        return f"{text}, made from {' and '.join(parents)}" if parents else text
+
+    @property
+    def end(self) -> Moment:
+        """The newest moment."""
+        return self.spans[-1].end
+
+    @property
+    def cluster(self) -> str:
+        """The ID of the cluster, in hex."""
+        return next(each.backup.cluster for span in self.spans for each in span.snapshots)
+
+    @property
+    def earliest_ms(self) -> int:
+        """The earliest time at which the series is known to have existed, even if those backups were deleted."""
+        times = [each.time_ms for each in self.links]
+        for span in self.spans:
+            times += [each.moment.time_ms for each in span.snapshots]
+            times += [each.time_ms for each in span.pieces]
+        return min(times)
+
+    def replaces(self, other: History) -> bool:
+        """Whether this series was made from the other one after that had ended, and has taken its place.
+
+        A series that lacks the last changes of the other one, and has none of its own, may have been only a trial.
+        """
+        links = [each for each in self.links if each.parent == other.series]
+        if not links:
+            return False
+        has_all_changes = 0 < other.end.last <= max(each.last for each in links)
+        if has_all_changes and self.cluster == other.cluster:  # the cluster has only changed its series
+            return True
+        has_own_changes = self.end.revision > self.spans[0].start.revision
+        had_ended = other.end.time_ms <= links[0].time_ms + SKEW_MS
+        return had_ended and (has_all_changes or has_own_changes)
+
+
+class Plan(NamedTuple):
+    """The objects from which a target is restored, and what is known about the result."""
+
+    series: str
+    snapshot: Snapshot
+    pieces: list[Piece]  # to be applied after the snapshot; the last one may go beyond the target
+    target: Target  # never a time
+    time_ms: int | None  # of the result; None if only the replay can tell
+    next_ms: int | None = None  # the time of the next change, if a time was requested and the backups have a next one
+    is_vague: bool = False  # the next changes have no exact time, and may have been made before the requested time
+    has_clock_step: bool = False  # a time was requested, and the times of the series go back somewhere
+    others: tuple[History, ...] = ()  # the other series in the place
+
+
+def choose(archive: Archive, target: Target, series: str = "") -> Plan:
+    """The last snapshot before the target, and the pieces that lead from there to the target.
+
+    A time after the end of a series means that end, because a cluster without changes writes no pieces.
+
+    Raises:
+        AmbiguousError: several series could be meant, or several moments have the time.
+        BackupError: the target is in a gap or outside the backups.
+    """
+    histories = _histories(archive, series)
+    target = _with_printed_time(target, histories)
+    history = _choose_history(str(archive.place), histories, target)
+    if target.time_ms is None:
+        plan = _plan_for_position(str(archive.place), history, target)
+    else:
+        plan = _plan_for_time(archive, history, target.time_ms)
+    return plan._replace(others=tuple(each for each in histories if each is not history))
+
+
+def newest_snapshot(archive: Archive, series: str = "") -> Backup:
+    """The snapshot that is last in the log of the series that :func:`choose` takes. Raises as that function does."""
+    history = _choose_history(str(archive.place), _histories(archive, series), Target())
+    restorable = [each for each in history.spans if each.snapshots]
+    return restorable[-1].snapshots[-1].backup
+
+
+# --- the series ----------------------------------------------------------------------------------------------
+
+
+def _histories(archive: Archive, series: str) -> list[History]:
+    """The named series or all of them, by the time of their ends."""
+    grouped = {name: list(spans) for name, spans in groupby(spans_of(archive, series), key=lambda span: span.series)}
+    histories = []
+    for name, spans in grouped.items():
+        if any(each.snapshots for each in spans):
+            links = [each for each in read_links(archive, name) if each.parent in grouped]
+            histories.append(History(name, spans, links))
+    if not histories:
+        raise BackupError(f"{archive.place} has no snapshot" + (f" of the series {series}" if series else ""))
+    return sorted(histories, key=lambda each: each.end.time_ms)
+
+
+def _choose_history(place: str, histories: list[History], target: Target) -> History:
+    if target.time_ms is None:
+        begun = [each for each in histories if not target.is_before(each.spans[0].start)]
+    else:
+        begun = [each for each in histories if each.earliest_ms <= target.time_ms]
+    if not begun:
+        raise BackupError(f"the backups in {place} begin later, at {_earliest(histories)}")
+
+    if target.is_position:
+        candidates = [each for each in begun if not target.is_after(each.end)]
+    else:
+        candidates = [each for each in begun if not _has_given_way(each, begun, target)]
+    candidates = candidates or begun
+    if len(candidates) > 1:
+        choices = [Choice(each.series, target, f"--series {each.series}", str(each)) for each in candidates]
+        raise AmbiguousError(f"{place} has {len(choices)} histories that could be meant", choices)
+    return candidates[0]
+
+
+def _has_given_way(history: History, others: list[History], target: Target) -> bool:
+    """Whether a series had ended by the target, and another one had taken its place."""
+    return not target.is_before(history.end) and any(each.replaces(history) for each in others)
+
+
+def _earliest(histories: list[History]) -> Moment:
+    return min((each.spans[0].start for each in histories), key=lambda start: start.time_ms)
+
+
+def _with_printed_time(target: Target, histories: list[History]) -> Target:
+    """Times are printed in whole seconds. So the time that is printed for the earliest moment means that moment."""
+    earliest_ms = _earliest(histories).time_ms
+    printed_ms = earliest_ms - earliest_ms % 1000
+    return Target(time_ms=earliest_ms) if target.time_ms == printed_ms else target
+
+
+# --- a revision, an index, or the newest moment --------------------------------------------------------------
+
+
+def _plan_for_position(place: str, history: History, target: Target) -> Plan:
+    begun = [each for each in history.spans if not target.is_before(each.start)]
+    if target.last is not None:
+        begun = [each for each in begun if each.end.last] or begun  # the index of a snapshot without a base is unknown
+    span = begun[-1]
+    is_beyond = target.is_after(span.end)
+    if not span.snapshots or (is_beyond and span is not history.spans[-1]):
+        raise _gap(place, history, span)
+    if is_beyond and target.is_position:
+        raise BackupError(f"the backups in {place} end earlier, at {span.end}")
+    return _plan(span, target, time_ms=None if target.is_position else span.end.time_ms)
+
+
+def _plan(span: Span, target: Target, time_ms: int | None) -> Plan:
+    usable = [each for each in span.snapshots if target.can_start_from(each.moment)]
+    snapshot = usable[-1] if usable else span.snapshots[0]
+    pieces = []
+    reached = snapshot.moment
+    for piece in covering(span.pieces, reached.last):
+        if not target.is_after(reached):
+            break
+        pieces.append(piece)
+        reached = Moment.after(piece)
+    return Plan(span.series, snapshot, pieces, target, time_ms)
+
+
+def _gap(place: str, history: History, span: Span) -> BackupError:
+    """The error for a moment in the gap that follows a span, or in a span that has no snapshot."""
+    following = history.spans.index(span) + 1
+    earlier = [each for each in history.spans[:following] if each.snapshots]
+    later = [each for each in history.spans[following:] if each.snapshots]
+    text = "no snapshot comes before these changes"
+    if earlier:
+        end = earlier[-1].end
+        text = f"the changes after {end} are missing; {end.option} restores that moment"
+    if later:
+        text += f"; the backups continue at {later[0].start}"
+    return BackupError(f"{place} has a gap: {text}")
+
+
+# --- a time --------------------------------------------------------------------------------------------------
+
+
+class _Mark(NamedTuple):
+    """A position in the log, and the time at which a member's clock saw the cluster there."""
+
+    span: Span
+    last: int  # as in Moment
+    time_ms: int  # the position had been reached by then
+    earliest_ms: int  # it was not left before then; 0 if that is unknown
+
+    @property
+    def target(self) -> Target:
+        """The position as a target."""
+        return Target(last=self.last) if self.last else Target(revision=self.span.start.revision)
+
+
+def _plan_for_time(archive: Archive, history: History, time_ms: int) -> Plan:
+    place = str(archive.place)
+    marks = [mark for span in history.spans for mark in _marks_of(archive, span, time_ms)]
+    runs = _runs(marks)
+    fitting = _fitting(runs, time_ms)
+    if not fitting:
+        raise BackupError(f"the backups in {place} begin later, at {history.spans[0].start}")
+
+    restorable = [each for each in fitting if not _is_in_gap(history, each, time_ms)]
+    if not restorable:
+        raise _gap(place, history, fitting[-1].span)
+    may_begin_later = marks[0].earliest_ms > time_ms + SKEW_MS
+    if len(fitting) > 1 or may_begin_later:
+        reason = f"a member's clock was wrong, so the backups in {place} do not tell the state at {time_text(time_ms)}"
+        raise AmbiguousError(reason, [_choice_of(each, _following(marks, each)) for each in restorable])
+
+    (mark,) = fitting
+    seen_ms = [each for each in _snapshot_times(mark) if each <= time_ms]
+    plan = _plan(mark.span, mark.target, time_ms=max([mark.time_ms, *seen_ms]))
+    following = _following(marks, mark)
+    if following is not None:
+        plan = plan._replace(next_ms=following.time_ms, is_vague=not following.earliest_ms)
+    return plan._replace(has_clock_step=len(runs) > 1)
+
+
+def _marks_of(archive: Archive, span: Span, time_ms: int) -> list[_Mark]:
+    """The marks of a span in the order of the log: one for each piece, or for each entry where that can matter.
+
+    There may be ten thousand pieces, so only those around ``time_ms`` and around the steps of a clock are read.
+    """
+    if not span.snapshots:
+        return [_end_of(span, each) for each in span.pieces]
+    start = span.snapshots[0]
+    marks = [_Mark(span, start.moment.last, start.moment.time_ms, int(start.backup.taken_s * 1000))]
+    for number, piece in enumerate(span.pieces):
+        before = marks[-1]
+        after = span.pieces[min(number + 1, len(span.pieces) - 1)]
+        has_time = before.earliest_ms <= time_ms < piece.time_ms
+        steps_into = _steps_back(before.earliest_ms, piece.time_ms) and piece.time_ms < time_ms + _PIECE_MS
+        steps_out = _steps_back(piece.time_ms, after.time_ms) and after.time_ms < time_ms + _PIECE_MS
+        if not (has_time or steps_into or steps_out):
+            marks.append(_end_of(span, piece))
+            continue
+        try:
+            marks += _marks_in(archive, span, piece, after=before.last)
+        except BackupError as error:
+            if max(before.time_ms, piece.time_ms) > time_ms:
+                raise BackupError(f"{error}; {before.target.option} restores the moment before it") from error
+            marks.append(_end_of(span, piece))  # the restore may start from a later snapshot, and not need it
+    return marks
+
+
+def _end_of(span: Span, piece: Piece) -> _Mark:
+    return _Mark(span, piece.last, piece.time_ms, earliest_ms=piece.time_ms)
+
+
+def _marks_in(archive: Archive, span: Span, piece: Piece, after: int) -> Iterator[_Mark]:
+    for change in read_piece(archive, span.series, piece).changes:
+        if change.entry.index > after:
+            yield _Mark(span, change.entry.index, change.time_ms, change.time_ms if change.is_exact else 0)
+
+
+def _steps_back(earlier_ms: int, later_ms: int) -> bool:
+    return later_ms < earlier_ms - SKEW_MS
+
+
+def _runs(marks: list[_Mark]) -> list[list[_Mark]]:
+    """Split the marks wherever the time goes back."""
+    runs: list[list[_Mark]] = []
+    reached_ms = 0
+    for mark in marks:
+        if not runs or _steps_back(reached_ms, mark.time_ms):
+            runs.append([])
+            reached_ms = 0
+        runs[-1].append(mark)
+        reached_ms = max(reached_ms, mark.earliest_ms)
+    return runs
+
+
+def _fitting(runs: list[list[_Mark]], time_ms: int) -> list[_Mark]:
+    """The positions at which the cluster may have been at this time: at most one of each run."""
+    fitting: list[_Mark] = []
+    unfinished: list[_Mark] = []  # the ends of runs that have not reached the time
+    for run in runs:
+        mark = _last_before(run, time_ms)
+        if mark is None:
+            continue
+        # If a later clock has passed the end of such a run before the time, both clocks agree that this end is past.
+        reached_ms = max([mark.time_ms, *(each for each in _snapshot_times(mark) if each <= time_ms)])
+        passed = [each for each in unfinished if each.time_ms <= reached_ms]
+        fitting = [each for each in fitting if each not in passed]
+        fitting.append(mark)
+        if mark is run[-1]:
+            unfinished.append(mark)
+    return fitting
+
+
+def _last_before(run: list[_Mark], time_ms: int) -> _Mark | None:
+    found = None
+    for mark in run:
+        if mark.earliest_ms > time_ms:
+            break
+        if mark.time_ms <= time_ms:
+            found = mark
+    return found
+
+
+def _following(marks: list[_Mark], mark: _Mark) -> _Mark | None:
+    return next((each for each in marks if each.span is mark.span and each.last > mark.last), None)
+
+
+def _snapshot_times(mark: _Mark) -> list[int]:
+    """The times of the snapshots that show that the cluster was still at this position."""
+    return [each.moment.time_ms for each in mark.span.snapshots if each.moment.last == mark.last]
+
+
+def _is_in_gap(history: History, mark: _Mark, time_ms: int) -> bool:
+    """Whether the changes that were made between a mark and the time may be missing."""
+    span = mark.span
+    if not span.snapshots:
+        return True
+    if span is history.spans[-1] or mark.last < span.end.last:
+        return False
+    continues_ms = history.spans[history.spans.index(span) + 1].start.time_ms
+    return not any(time_ms <= each <= continues_ms for each in (mark.time_ms, *_snapshot_times(mark)))
+
+
+def _choice_of(mark: _Mark, following: _Mark | None) -> Choice:
+    description = f"the state at {time_text(mark.time_ms)}, "
+    if following is None:
+        description += "after the last change"
+    else:
+        description += f"before a change that is dated {time_text(following.time_ms)}"
+    series = mark.span.series
+    return Choice(series, mark.target, f"--series {series} {mark.target.option}", description)
