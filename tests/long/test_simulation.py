@@ -122,6 +122,12 @@ class SabotageTests(SynchronousTestCase):
         text = self.caught(sabotage.RENEWS_WITHOUT_ASKING, faults=("isolate", "pause"), **plan, **more)
         self.assertIn("before its time", text.splitlines()[-1])
 
+    def test_retention_by_dates(self) -> None:
+        """If backups are ordered by their dates, a wrong clock deletes what could be restored."""
+        with sabotage.LACKING["retention-by-the-log"]():
+            text = self.caught(Parts(), faults=("clock jumps",), fault_pause_s=1.5, size=1, backups=True)
+        self.assertIn("could be restored from", text.splitlines()[-1])
+
 
 class LackingSafeguardTests(SynchronousTestCase):
     """Without one of the member's safeguards, the simulation fails within 200 seeds. The plans are the usual ones."""

@@ -22,6 +22,7 @@ from twistedkv.protocols.tls.revocation import RevocationWatch
 from twistedkv.raft.messages import Entry, HardState, Role, SnapshotMeta
 from twistedkv.raft.node import RaftNode
 from twistedkv.raft.state import RaftState, Stuck
+from twistedkv.server.backup import retention
 from twistedkv.server.core.leaseclock import LeaseClock
 from twistedkv.server.core.readmemory import Ledger
 from twistedkv.server.core.reads import ReadIndexQueue
@@ -161,6 +162,10 @@ async def _renew_unconfirmed(leases: Leases, exchange: Any, key: bytes, lease_id
     return leases._is_own(key, lease_id)
 
 
+def _positions_by_time(backups: Any, *_: Any, **__: Any) -> Any:
+    return {each: each.taken_s for each in backups}
+
+
 def _nothing(*_: object) -> None:
     """Takes the place of a safeguard."""
 
@@ -175,6 +180,7 @@ LACKING: dict[str, Callable[[], MonkeyPatcher]] = {
         "limit-of-the-log": [(RaftState, "is_full", False)],
         "limit-of-v2-events": [(V2History, "_trim", _nothing)],
         "second-look": [(Healer, "_examine", _believe_the_first_error)],
+        "retention-by-the-log": [(retention, "positions_of", _positions_by_time)],
         "confirmed-heartbeat": [(Leases, "renew", _renew_unconfirmed)],
     }.items()
 }

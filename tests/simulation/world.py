@@ -24,6 +24,7 @@ from tests.simulation.checks.history import OperationHistory
 from tests.simulation.checks.locks import Tenures
 from tests.simulation.checks.raft import RunChecks
 from tests.simulation.checks.recovery import judge, unsettled
+from tests.simulation.checks.restores import BackupRecords
 from tests.simulation.checks.truth import Violation
 from tests.simulation.cluster import SimulatedCluster
 from tests.simulation.faults import Faults, repair_all
@@ -92,6 +93,7 @@ class World:
         self.unanswered: dict[object, str] = {}  # the requests to the HTTP API whose connections are open
         self.network = SimulatedNetwork(self.clock, self.random, self)
         self.bucket: dict[str, bytes] = {}  # the backups
+        self.backups = BackupRecords()
         self.cluster = SimulatedCluster(self, directory)
         self.machines = self.cluster.machines
         self.cast = Cast(self)

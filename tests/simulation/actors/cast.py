@@ -20,7 +20,7 @@ from tests.simulation.actors.leasing import Owner
 from tests.simulation.actors.v2clients import V2Client
 from tests.simulation.actors.watching import SimulatedWatcher
 from tests.simulation.checks.buffers import check_buffers
-from tests.simulation.checks.restores import check_restore
+from tests.simulation.checks.restores import check_restore, check_retention
 from tests.simulation.checks.secrecy import check_secrecy
 from twistedkv.pb.certificates_pb2 import Invitation, RedeemRequest, RedeemResponse
 
@@ -60,6 +60,7 @@ class Cast:
             self._start(Repeater(world, 10.0, _change_the_key), Repeater(world, 1.0, check_secrecy))
         if plan.backups:
             self._start(Repeater(world, 6.0, check_restore))
+            self._start(Repeater(world, 1.0, check_retention))
         self._start(Repeater(world, 0.25, _measure_buffers))
 
     def start_administrators(self) -> None:

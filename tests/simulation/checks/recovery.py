@@ -38,7 +38,7 @@ def unsettled(world: Any) -> str | None:
             return f"{machine.name} {reason}"
     reason = world.cast.unfinished()
     if not reason and world.plan.backups:
-        reason = why_not_backed_up(world, leader.state.applier.series)
+        reason = why_not_backed_up(world)
     return reason
 
 

@@ -1,20 +1,46 @@
-"""Every moment that is restored from the backups is a state that existed, and the newest one is the current state."""
+"""Every moment that is restored from the backups is a state that existed, and the newest one is the current state.
+
+What could be restored stays restorable for as long as ``--backup-keep`` promises. All of that holds with wrong clocks.
+"""
 
 from __future__ import annotations
 
-from contextlib import suppress
+from collections.abc import Sequence
 from typing import Any
 
 from tests.simulation.checks.truth import Violation
 from tests.simulation.machines.bucket import SimulatedBucket
 from tests.simulation.machines.clock import EPOCH_S
 from tests.support.encryption import keyring
+from twistedkv.raft.messages import Entry
 from twistedkv.server.backup.archive import Archive
+from twistedkv.server.backup.choice import AmbiguousError
+from twistedkv.server.backup.names import Backup
 from twistedkv.server.backup.place import BackupError
-from twistedkv.server.backup.replay import restore_moment
-from twistedkv.server.backup.spans import Target
+from twistedkv.server.backup.replay import Restored, restore_moment
+from twistedkv.server.backup.spans import Target, spans_of
 from twistedkv.server.snapshot.load import load_state
 from twistedkv.storage.memory import MemoryBackend
+
+
+class BackupRecords:
+    """What the checks of this module remember."""
+
+    def __init__(self) -> None:
+        self.logged_s: dict[tuple[int, int], float] = {}  # by term and index: when an entry was first written to a log
+        self.indexes: dict[Backup, int] = {}  # of each snapshot that was ever seen; 0 if it had no base
+        self.reach: dict[Backup, int] = {}  # the last index that could be restored from each snapshot with a base
+
+    def logged(self, entries: Sequence[Entry], wall_s: float) -> None:
+        """A member writes these entries to its log."""
+        for entry in entries:
+            self.logged_s.setdefault((entry.term, entry.index), wall_s)
+
+    def count_newer(self, backup: Backup) -> int:
+        """How many other snapshots of the series may be later in the log."""
+        rivals = [each for each in self.indexes if each.series == backup.series and each != backup]
+        later = [each for each in rivals if each.revision >= backup.revision]
+        return sum(not 0 < self.indexes[each] < self.indexes[backup] for each in later)
 
 
 def check_restore(world: Any) -> None:
@@ -30,29 +56,56 @@ def check_restore(world: Any) -> None:
         Target(last=random.randint(1, truth.last + 1)),
         Target(time_ms=int(random.uniform(EPOCH_S, world.clock.wall_s()) * 1000)),
     ]
-    with suppress(BackupError):
-        _restore(world, random.choice(targets))
-
-
-def why_not_backed_up(world: Any, series: str) -> str | None:
-    """The reason why the current state cannot be restored yet; None if it can.
-
-    Args:
-        series: the current one. It is named only after a wrong clock, which can make a former series look newer.
-    """
     try:
-        revision = _restore(world, Target(), series if world.counts["clock"] else "")
+        _restore(world, random.choice(targets))
+    except AmbiguousError as error:
+        world.note("restore asks", 0, error.reason)
+    except BackupError as error:
+        world.note("restore refuses", 0, error)
+
+
+def check_retention(world: Any) -> None:
+    """Compare what can be restored with what could be restored before.
+
+    Raises:
+        Violation: one of the newest snapshots is gone, or changes that followed it.
+    """
+    records, reach = world.backups, {}
+    archive = _archive(world)
+    for backup in archive.backups():
+        records.indexes.setdefault(backup, 0)
+    for span in spans_of(archive):
+        for snapshot in span.snapshots if span.can_be_continued else ():
+            records.indexes[snapshot.backup] = snapshot.moment.last
+            reach[snapshot.backup] = span.end.last
+    for backup, last in records.reach.items():
+        if reach.get(backup, 0) < last and records.count_newer(backup) < _config(world).backup_keep.newest:
+            raise Violation(f"entry {last} could be restored from {backup.name}, which is one of the newest snapshots")
+    records.reach = reach
+
+
+def why_not_backed_up(world: Any) -> str | None:
+    """The reason why the current state cannot be restored yet, without naming its series; None if it can."""
+    try:
+        revision = _restore(world, Target())
     except BackupError as error:
         return f"the newest moment cannot be restored: {error}"
     return None if revision == world.truth.revision else f"the backups end at revision {revision}"
 
 
-def _restore(world: Any, target: Target, series: str = "") -> int:
+def _archive(world: Any) -> Archive:
+    keys = world.cluster.keys
+    return Archive(SimulatedBucket(world.bucket, world.random), keyring(*keys) if keys else None)
+
+
+def _config(world: Any) -> Any:
+    return next(iter(world.machines.values())).config
+
+
+def _restore(world: Any, target: Target) -> int:
     """Returns the restored revision."""
-    keys, truth = world.cluster.keys, world.truth
-    archive = Archive(SimulatedBucket(world.bucket, world.random), keyring(*keys) if keys else None)
-    config, backend = next(iter(world.machines.values())).config, MemoryBackend()
-    restore_moment(archive, target, backend, config, series)
+    truth, config, backend = world.truth, _config(world), MemoryBackend()
+    restored = restore_moment(_archive(world), target, backend, config)
     loaded = load_state(backend, config)
     index, revision = loaded.applied_meta.index, loaded.store.revision
     world.note("restore", 0, target, index)
@@ -62,8 +115,26 @@ def _restore(world: Any, target: Target, series: str = "") -> int:
     world.checks.has_keys_and_leases(name, loaded)
     if target.revision not in (None, revision) or target.last not in (None, index):
         raise Violation(f"{name} has revision {revision} after entry {index}")
-    if target.time_ms is None or world.counts["clock"]:
-        return revision  # the times in the backups are those of the members' clocks, and one has been wrong
-    if truth.reached_s[revision] > target.time_ms / 1000 + 1:
-        raise Violation(f"{name} has revision {revision}, which was reached later: {truth.reached_s[revision]}")
+    if target.time_ms is not None and not _has_no_right_time(world, restored):
+        committed_s = _committed_s(world, revision)
+        if committed_s > target.time_ms / 1000 + 1:
+            raise Violation(f"{name} has revision {revision}, which was reached later: {committed_s}")
     return revision
+
+
+def _has_no_right_time(world: Any, restored: Restored) -> bool:
+    """Whether clocks were behind both for the first snapshot and for the result. Then nothing tells the true time."""
+    first = spans_of(_archive(world), restored.series)[0].start
+    return max(first.time_ms, restored.moment.time_ms) < EPOCH_S * 1000
+
+
+def _committed_s(world: Any, revision: int) -> float:
+    """When a revision was reached. The only voter commits an entry by writing it, even if it then crashes."""
+    truth = world.truth
+    if revision == 1:
+        return 0.0
+    index = min(index for index, entry in truth.entries.items() if entry.revision == revision)
+    members, _ = truth.members_at(index)
+    if sum(not each.is_learner for each in members) == 1:
+        return world.backups.logged_s[truth.entries[index].term, index]
+    return truth.reached_s[revision]

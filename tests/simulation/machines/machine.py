@@ -49,6 +49,7 @@ class Machine:
         else:
             self.database = MemoryDatabase(lambda: self.condition.database)
         self.process: Process | None = None
+        self.log_written_s = 0.0
         self.lives = 0
         self.removed = False  # the member knows that it was removed, and does not restart
         self.was_damaged = False  # its database has really lost data
@@ -79,6 +80,10 @@ class Machine:
     def wall_s(self) -> float:
         """The time of day, as this machine has it."""
         return self.world.clock.wall_s() + self.condition.clock_offset_s
+
+    def log_is_written(self) -> None:
+        """Set the time of the log's file."""
+        self.log_written_s = self.wall_s()
 
     # --- processes -----------------------------------------------------------------------------------
 

@@ -31,6 +31,7 @@ class ObservedLog(WAL):
     """A log that reports written entries, and measures its syncs in simulated time."""
 
     persists: Callable[[Sequence[Entry], int], None] | None = None
+    writes: Callable[[], None] | None = None
 
     @property  # type: ignore[override]
     def sync_s(self) -> float:
@@ -44,6 +45,11 @@ class ObservedLog(WAL):
     def append(self, hard_state: HardState | None, entries: Sequence[Entry]) -> None:
         self.report(entries)
         super().append(hard_state, entries)
+
+    def _write(self, *record) -> None:
+        if self.writes is not None:
+            self.writes()
+        super()._write(*record)
 
     def report(self, entries: Sequence[Entry]) -> None:
         """Report entries that follow those in the log."""

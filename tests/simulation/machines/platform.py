@@ -99,6 +99,8 @@ class SimulatedPlatform(Platform):
         self._machine.log_accepted()
         self._logs.append(log)
         log.persists = self._process.persists
+        log.writes = self._process.machine.log_is_written
+        recovered.written_s = self._process.machine.log_written_s  # the file has the time of the real machine
         return log, recovered
 
     def backup_place(self, config: Config) -> SimulatedBucket:

@@ -148,6 +148,7 @@ class Process:
 
     def persists(self, entries: Sequence[Entry], term_before: int) -> None:
         """Check entries that are written to the log."""
+        self.machine.world.backups.logged(entries, self.machine.world.clock.wall_s())
         self._checked(self._checks.persists, entries, term_before)
 
     def _acted(self) -> None:
