@@ -7,7 +7,7 @@ from random import Random
 
 from tests.simulation import ordeals
 from tests.simulation.faults import KINDS
-from tests.simulation.machines.network import Quality
+from tests.simulation.machines.network import PERFECT, Quality
 
 ALL_FEATURES = {
     "sqlite": True,
@@ -17,6 +17,14 @@ ALL_FEATURES = {
     "certificates": True,
     "replicas": 1,
     "http": True,
+}
+WRONG_CLOCKS = {
+    "certificates": True,
+    "reconfigures": True,
+    "faults": ("clock jumps",),
+    "fault_pause_s": 1.5,
+    "quality": PERFECT,
+    "ordeal": "",
 }
 
 

@@ -17,6 +17,8 @@ from twistedkv.api.rest.leases import Leases
 from twistedkv.api.services.reader import Reader
 from twistedkv.app.healing.examination import Finding, Verdict
 from twistedkv.app.healing.healer import Healer
+from twistedkv.app.pki.files.clock import _History
+from twistedkv.app.pki.files.span import Span
 from twistedkv.errors import KVError
 from twistedkv.protocols.tls.revocation import RevocationWatch
 from twistedkv.raft.messages import Entry, HardState, Role, SnapshotMeta
@@ -170,6 +172,7 @@ LACKING: dict[str, Callable[[], MonkeyPatcher]] = {
     for name, patches in {
         "late-permission-check": [(Reader, "read", _read_as_checked_on_arrival), (OpenCalls, "check_all", _nothing)],
         "revocation-beside-browsers": [(RevocationWatch, "_enforce", _enforce_until_a_browser)],
+        "doubt-of-the-clock": [(_History, "span", lambda _, now: Span.of(now))],
         "handover": [(Watchdog, "_judge", lambda _: Stuck.NO)],
         "limit-of-reads": [(Ledger, "has_room", lambda *_: True)],
         "limit-of-the-log": [(RaftState, "is_full", False)],

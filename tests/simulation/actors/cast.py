@@ -17,6 +17,7 @@ from tests.simulation.actors.http.following import Poller, Streamer
 from tests.simulation.actors.http.guests import HTTPGuest
 from tests.simulation.actors.http.locking import Locker
 from tests.simulation.actors.leasing import Owner
+from tests.simulation.actors.residents import Resident
 from tests.simulation.actors.v2clients import V2Client
 from tests.simulation.actors.watching import SimulatedWatcher
 from tests.simulation.checks.buffers import check_buffers
@@ -33,6 +34,7 @@ class Cast:
         self._actors: list[Actor] = []
         self._watchers: list[SimulatedWatcher] = []
         self._followers: list[Poller | Streamer] = []
+        self.residents: list[Resident] = []
 
     def start_clients(self) -> None:
         """Start those who read and write."""
@@ -55,7 +57,8 @@ class Cast:
         if plan.users or plan.certificates:
             self._start(Doorkeeper(world, [Guest, HTTPGuest] if plan.http else [Guest]))
         if plan.certificates:
-            self._start(Browser(world))
+            self.residents = [Resident(world, "busy", pause_s=1.0), Resident(world, "idle", pause_s=8.0)]
+            self._start(Browser(world), *self.residents)
         if plan.encryption:
             self._start(Repeater(world, 10.0, _change_the_key), Repeater(world, 1.0, check_secrecy))
         if plan.backups:

@@ -1,29 +1,40 @@
-"""With certificates, the members accept each other and their administrators, whatever was revoked or replaced."""
+"""With certificates, the members accept each other, their administrators and their clients.
+
+That holds whatever else was revoked or replaced, and however wrong the clocks were.
+"""
 
 from __future__ import annotations
 
 import ssl
+from pathlib import Path
 from typing import Any
 
+from cryptography import x509
+
 from tests.simulation.actors.connection import Connection
+from tests.simulation.actors.residents import Resident
 from tests.simulation.checks.truth import Violation
 from tests.simulation.machines.machine import Machine
 from tests.simulation.machines.tls import is_valid_at, shake_hands
+from twistedkv.app.pki.cluster.records import id_of
 from twistedkv.app.pki.files.directory import Certificates
 from twistedkv.errors import KVError
 from twistedkv.protocols.tls.contexts import TLSConfig
 
 
 async def check_trust(world: Any) -> None:
-    """Let each member, and the administrator on its machine, connect to the next member.
+    """Let each member, and the administrator on its machine, connect to the next member, and clients to all.
 
     Raises:
-        Violation: a handshake fails.
+        Violation: a handshake fails, a CA has wrong dates, or a client's record is lost.
     """
     machines = world.cluster.belonging()
     for one, other in zip(machines, machines[1:] + machines[:1], strict=True):
         _check_peers(one, other)
+        _check_authorities(one)
         await _check_administrator(one, other)
+        for resident in world.cast.residents:
+            await _check_resident(resident, one)
 
 
 def _check_peers(one: Machine, other: Machine) -> None:
@@ -34,6 +45,27 @@ def _check_peers(one: Machine, other: Machine) -> None:
         raise Violation(f"{one.name} cannot connect to the peer port of {other.name}: {error}") from error
     if not all(is_valid_at(each, one.wall_s()) for each in certificates):
         raise Violation(f"the peer certificate of {one.name} or of {other.name} has wrong dates")
+
+
+def _check_authorities(machine: Machine) -> None:
+    authority = machine.member.state.applier.register.authority
+    if not all(is_valid_at(each, machine.wall_s()) for each in authority.certificates):
+        raise Violation(f"{machine.name} has a CA with wrong dates")
+    if authority.is_forced:
+        raise Violation("the replacement of the CA is forced, and nobody has asked for that")
+
+
+async def _check_resident(resident: Resident, machine: Machine) -> None:
+    if resident.tls is None:
+        return
+    certificate = x509.load_pem_x509_certificate(Path(resident.tls.cert_file).read_bytes())
+    if machine.member.state.applier.register.issued(id_of(certificate)) is None:
+        raise Violation(f"{machine.name} has lost the record of the client {resident.name}")
+    try:
+        connection = await Connection.to_port(machine, resident.tls)
+    except KVError as error:
+        raise Violation(f"the client {resident.name} cannot connect to {machine.name}: {error}") from error
+    connection.close()
 
 
 async def _check_administrator(one: Machine, other: Machine) -> None:

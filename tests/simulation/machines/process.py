@@ -12,7 +12,6 @@ from tests.simulation.checks.raft import AppliedResult, Watched
 from tests.simulation.checks.truth import Violation
 from tests.simulation.machines.clock import PowerCut, ProcessTime
 from tests.simulation.machines.platform import SimulatedPlatform
-from twistedkv.app.pki.files.directory import CertificateFileError
 from twistedkv.app.service import MemberService
 from twistedkv.errors import RemovedError
 from twistedkv.protocols.sockets.loopback import LoopbackTransport
@@ -112,8 +111,6 @@ class Process:
             return True
         if isinstance(error, BackendError):
             return self.machine.database.has_failed or self.machine.was_damaged
-        if isinstance(error, CertificateFileError):
-            return self.machine.condition.clock_offset_s != 0  # by which the CA has expired
         if isinstance(error, BootstrapError):
             return (
                 self.machine.config.join is not None or self.machine.member_id in self._world.truth.membership.removed

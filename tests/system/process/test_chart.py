@@ -52,7 +52,7 @@ class MembersTests(ChartCase):
         before = read_certificate(server)
         start_together(pods)
         self.assertEqual(pods[2].tkv("get", "greeting"), "greeting\nhello\n")
-        self.assertGreater(read_certificate(server).not_valid_before_utc, before.not_valid_after_utc)
+        self.assertGreater(read_certificate(server).not_valid_after_utc, before.not_valid_after_utc)
         self.assertTrue(is_good_for(read_certificate(server), SERVICE))
 
     def test_after_a_new_ca(self) -> None:

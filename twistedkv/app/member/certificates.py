@@ -14,9 +14,9 @@ from twistedkv.app.data.wal import check_wal_was_moved, wal_database_of
 from twistedkv.app.pki.cluster.joining import join
 from twistedkv.app.pki.files.authority import keeps_key_elsewhere
 from twistedkv.app.pki.files.automatic import makes_certificates, renew_own_certificates, with_own_certificates
+from twistedkv.app.pki.files.clock import span_at
 from twistedkv.app.pki.files.directory import CertificateFileError
 from twistedkv.app.pki.files.options import why_not_managed
-from twistedkv.app.pki.files.signing import date_of
 from twistedkv.app.platform import Platform
 from twistedkv.config.options import Config
 from twistedkv.storage.backend import BackendError
@@ -143,7 +143,7 @@ class CertificatesService(PeriodicTask):
         from twistedkv.app.pki.files.shared import shared_authority  # rarely used
 
         config = self._given
-        now = date_of(self._platform.wall_s())
+        now = span_at(config, self._platform.wall_s()).reached
 
         def blocking() -> T:
             with shared_authority(database, config.own_certificates_directory, keyring_of(config), now=now):

@@ -19,7 +19,7 @@ from twistedkv.app.pki.files.automatic import with_own_certificates
 from twistedkv.app.pki.files.directory import read_certificate
 from twistedkv.app.pki.files.issuing import LOOPBACK, ensure_certificates
 from twistedkv.app.pki.files.options import own_files
-from twistedkv.app.pki.files.signing import BACKDATE, host_names, is_signed_by
+from twistedkv.app.pki.files.signing import LEAF_DAYS, host_names, is_signed_by
 from twistedkv.config.invitations import Token
 from twistedkv.config.load import load_config
 from twistedkv.config.options import Config
@@ -67,7 +67,7 @@ class RenewalTests(SynchronousTestCase):
 
     def created_on_day(self) -> int:
         """When the server's certificate was created, in days since the beginning."""
-        return (read_certificate(self.files.server).not_valid_before_utc + BACKDATE - BEGIN).days
+        return (read_certificate(self.files.server).not_valid_after_utc - BEGIN).days - LEAF_DAYS
 
     def test_names(self) -> None:
         """The certificates have the name and the addresses of the platform's machine."""

@@ -21,8 +21,10 @@ from twistedkv.app.pki.cluster.ownfiles import OwnFiles
 from twistedkv.app.pki.cluster.records import RegisterWriter
 from twistedkv.app.pki.cluster.service import CertificateService
 from twistedkv.app.pki.cluster.trust import Trust
+from twistedkv.app.pki.files.clock import span_at
 from twistedkv.app.pki.files.options import why_not_managed
 from twistedkv.app.pki.files.signing import date_of
+from twistedkv.app.pki.files.span import Span
 from twistedkv.protocols.rpc import ServerMethod
 from twistedkv.protocols.tls.layer import ReloadingContext
 from twistedkv.server.member import Member
@@ -70,6 +72,9 @@ def build_certificates(
     def now() -> datetime:
         return date_of(wall_s())
 
+    def span() -> Span:
+        return span_at(config, wall_s())
+
     files = OwnFiles(config)
     writer = RegisterWriter(applier=member.state.applier, proposer=member.requests.proposer, random=random)
     trust = Trust(register=register, files=files, excluded_because=why_not_managed(config))
@@ -104,7 +109,7 @@ def build_certificates(
         trust=trust,
         others=others,
         random=random,
-        now=now,
+        span=span,
     )
     keeper = Keeper(
         clock=member.reactor,
@@ -130,7 +135,7 @@ def build_certificates(
         trust=trust,
         others=others,
         keeper=keeper,
-        now=now,
+        span=span,
     )
     service = CertificateService(
         headers=response_headers(member),
@@ -144,6 +149,7 @@ def build_certificates(
         keeper=keeper,
         invitations=invitations,
         now=now,
+        span=span,
     )
     promotion = partial(
         become_voter,

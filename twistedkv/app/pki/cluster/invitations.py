@@ -8,7 +8,7 @@ response was lost.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable, Sequence
-from datetime import datetime, timedelta
+from datetime import timedelta
 from typing import Final
 
 from cryptography import x509
@@ -22,6 +22,7 @@ from twistedkv.app.pki.cluster.records import INVITATIONS, RegisterWriter, descr
 from twistedkv.app.pki.cluster.rotation import name_of
 from twistedkv.app.pki.cluster.trust import Trust, invalid, refusal
 from twistedkv.app.pki.files.signing import subject_names, subject_of
+from twistedkv.app.pki.files.span import Span
 from twistedkv.config.addresses import is_local
 from twistedkv.config.urls import Url, parse_url
 from twistedkv.pb import certificates_pb2 as pb
@@ -46,6 +47,7 @@ class Invitations:
     Args:
         client_urls, peer_urls: those that this member advertises.
         until_readable: waits until this member has applied all changes that were acknowledged before.
+        span: returns what the time may be.
     """
 
     def __init__(
@@ -61,7 +63,7 @@ class Invitations:
         trust: Trust,
         others: OtherMembers,
         keeper: Keeper,
-        now: Callable[[], datetime],
+        span: Callable[[], Span],
     ) -> None:
         self._own_client_urls = client_urls
         self._own_peer_urls = peer_urls
@@ -73,7 +75,7 @@ class Invitations:
         self._trust = trust
         self._others = others
         self._keeper = keeper
-        self._now = now
+        self._span = span
 
     # --- inviting ------------------------------------------------------------------------------------
 
@@ -88,7 +90,8 @@ class Invitations:
         await self._others.check(self._others.outsiders())  # etcd would take the invitation for a client's certificate
 
         public_key = Ed25519PublicKey.from_public_bytes(request.public_key)
-        certificate = self._trust.issuer(for_client=True).invite(public_key, self._now(), INVITATION_LIFE)
+        # By the clock alone: an invitation that allowed for a wrong clock could be a valid secret for years.
+        certificate = self._trust.issuer(for_client=True).invite(public_key, self._span().now, INVITATION_LIFE)
         issued = described(certificate)
         issued.name = request.name
         issued.use = pb.Issued.MEMBER_INVITATION if request.is_member else pb.Issued.USER_INVITATION
@@ -166,7 +169,7 @@ class Invitations:
         invitation = self._register.issued(id_of(presented))
         if invitation is None or invitation.is_revoked or invitation.use not in INVITATIONS:
             raise refusal("this invitation was revoked, or is for another cluster; ask for a new one")
-        if invitation.expires <= self._now().timestamp():
+        if invitation.expires <= self._span().now.timestamp():
             raise refusal("this invitation has expired; ask for a new one")
         return invitation
 
@@ -175,7 +178,7 @@ class Invitations:
             raise refusal(_USED)
 
     def _for_user(self, key: CertificatePublicKeyTypes, name: str) -> x509.Certificate:
-        return self._trust.issuer(for_client=True).issue(subject_of(name, INVITED), key, self._now())
+        return self._trust.issuer(for_client=True).issue(subject_of(name, INVITED), key, self._span())
 
     def _for_member(
         self, keys: Sequence[CertificatePublicKeyTypes], request: pb.RedeemRequest
@@ -190,7 +193,7 @@ class Invitations:
         for name, key in zip(_MEMBER_NAMES, keys, strict=True):
             is_client = name == CLIENT_NAME
             issuer = self._trust.issuer(for_client=is_client)
-            certificates.append(issuer.issue(subject_of(name), key, self._now(), hosts=() if is_client else hosts))
+            certificates.append(issuer.issue(subject_of(name), key, self._span(), hosts=() if is_client else hosts))
         return certificates
 
     async def _bind(self, invitation: pb.Issued, key_ids: Sequence[str]) -> None:

@@ -4,6 +4,9 @@ The leader does it when it is due, and any member when an administrator asks for
 time, the register takes only the first change.
 
 The register is begun by the first command that needs it, or when the CA is due. Until then earlier releases can join.
+
+The clock may be wrong, so nothing that shuts a client out or deletes a record goes by the clock alone; see
+:mod:`twistedkv.app.pki.files.clock`.
 """
 
 from __future__ import annotations
@@ -22,6 +25,7 @@ from twistedkv.app.pki.cluster.records import RegisterWriter, authorities_of
 from twistedkv.app.pki.cluster.rotation import next_stage
 from twistedkv.app.pki.cluster.trust import Trust, refusal
 from twistedkv.app.pki.files.signing import BACKDATE, Issuer, is_due
+from twistedkv.app.pki.files.span import Span
 from twistedkv.errors import KVError
 from twistedkv.pb.certificates_pb2 import STEADY, TRUSTING, Authority, Record, Stage
 from twistedkv.protocols.tls.certificates import common_name
@@ -30,6 +34,7 @@ from twistedkv.state.cluster.members import Membership
 from twistedkv.state.cluster.register import Register
 
 _FORGET_AFTER: Final = timedelta(days=30)  # from the expiry of a certificate
+_MAX_EARLY: Final = timedelta(days=365)  # how long before its time a wrong clock can begin the replacement of a CA
 
 _log = Logger()
 
@@ -39,6 +44,7 @@ class LeaderDuties:
 
     Args:
         random: for the names of CAs; keys do not come from it.
+        span: returns what the time may be.
     """
 
     def __init__(
@@ -51,7 +57,7 @@ class LeaderDuties:
         trust: Trust,
         others: OtherMembers,
         random: Random,
-        now: Callable[[], datetime],
+        span: Callable[[], Span],
     ) -> None:
         self._membership = membership
         self._register = register
@@ -60,7 +66,7 @@ class LeaderDuties:
         self._trust = trust
         self._others = others
         self._random = random
-        self._now = now
+        self._span = span
 
     # --- before there is a register ------------------------------------------------------------------
 
@@ -69,9 +75,9 @@ class LeaderDuties:
         if self._trust.why_not_manageable():
             return
         authority = self._files.authorities()[0]
-        now = self._now()
-        has_expired = authority.not_valid_after_utc <= now  # then nobody could get the new CA
-        if has_expired or not is_due(authority, now) or self._files.issuer(authority) is None:
+        span = self._span()
+        has_expired = authority.not_valid_after_utc <= span.now  # then nobody could get the new CA
+        if has_expired or not _needs_replacement(authority, span) or self._files.issuer(authority) is None:
             return
         try:
             all_have_key = await self._others.check(self._membership.listed())
@@ -122,15 +128,15 @@ class LeaderDuties:
 
     async def lead(self) -> None:
         """Begin the replacement of the CA if it is due, advance it, and forget what has expired."""
-        now = self._now()
-        if is_due(authorities_of(self._register.authority)[0], now):
+        span = self._span()
+        if _needs_replacement(authorities_of(self._register.authority)[0], span):
             await self.begin_replacement()
         *old_ones, newest = authorities_of(self._register.authority)
-        if self._register.authority.stage == TRUSTING and now < newest.not_valid_before_utc:
+        if self._register.authority.stage == TRUSTING and span.latest < newest.not_valid_before_utc:
             await self._set_authorities(old_ones)  # the clock of its creator was wrong
             return
-        await self._advance(now)
-        await self._forget_expired(now)
+        await self._advance(span)
+        await self._forget_expired(span.reached)
 
     async def begin_replacement(self) -> None:
         """Create the next CA, unless the CA is already being replaced."""
@@ -140,17 +146,21 @@ class LeaderDuties:
     async def create_authority(self) -> None:
         """Create the next CA, and enter the first stage. A replacement that is in progress begins again."""
         old = authorities_of(self._register.authority)[0]
-        now = self._now()
+        span = self._span()
         # A standby tells from the dates which CA is the later one, so they must rise even if the clock was set back.
         last_created = self._files.authorities()[-1].not_valid_before_utc + BACKDATE
-        created = max(now, last_created + timedelta(seconds=1))
-        new = Issuer.create(f"{CA_NAME} {now:%Y-%m-%d} {self._random.getrandbits(24):06x}", created)
+        name = f"{CA_NAME} {span.now:%Y-%m-%d} {self._random.getrandbits(24):06x}"
+        new = Issuer.create(name, span.not_before(last_created + timedelta(seconds=1)))
         self._files.add_keys([new.key])  # first, so that a crash does not leave a CA whose key nobody has
         await self._set_authorities([old, new.certificate])
         _log.info("replacing the CA by {name}", name=common_name(new.certificate))
 
-    async def _advance(self, now: datetime) -> None:
-        records = next_stage(self._register, self._membership.listed(), self._others.connected(), now)
+    async def _advance(self, span: Span) -> None:
+        records = next_stage(self._register, self._membership.listed(), self._others.connected(), span.reached)
+        for record in records:
+            begins_stage = record.HasField("authority") and record.authority.stage != self._register.authority.stage
+            if begins_stage:  # with a date that is too early, the stage would not last as long as it has to
+                record.authority.since = int(span.latest.timestamp())
         if records:
             await self._writer.propose(records)
             stage = Stage.Name(self._register.authority.stage)
@@ -166,6 +176,11 @@ class LeaderDuties:
         authority = Authority(
             certificates=[each.public_bytes(DER) for each in authorities],
             stage=TRUSTING if len(authorities) > 1 else STEADY,
-            since=int(self._now().timestamp()),
+            since=int(self._span().latest.timestamp()),
         )
         await self._writer.propose([Record(authority=authority)])
+
+
+def _needs_replacement(authority: x509.Certificate, span: Span) -> bool:
+    """Whether a CA is due. Beginning somewhat early harms nobody, so the clock is believed further than elsewhere."""
+    return is_due(authority, min(span.now, span.reached + _MAX_EARLY))

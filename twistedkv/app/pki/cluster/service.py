@@ -24,6 +24,7 @@ from twistedkv.app.pki.cluster.records import RegisterWriter, described, for_one
 from twistedkv.app.pki.cluster.rotation import name_of, waiting_for
 from twistedkv.app.pki.cluster.trust import Trust, invalid, refusal
 from twistedkv.app.pki.files.signing import is_due, is_signed_by
+from twistedkv.app.pki.files.span import Span
 from twistedkv.errors import Code, RPCError
 from twistedkv.pb import certificates_pb2 as pb
 from twistedkv.pb.methods import ADOPT, INVITE, LIST_CERTIFICATES, REDEEM, RENEW, REVOKE, ROTATE
@@ -57,6 +58,7 @@ class CertificateService:
         keeper: Keeper,
         invitations: Invitations,
         now: Callable[[], datetime],
+        span: Callable[[], Span],
     ) -> None:
         self._headers = headers
         self._membership = membership
@@ -69,6 +71,7 @@ class CertificateService:
         self._keeper = keeper
         self._invitations = invitations
         self._now = now
+        self._span = span
 
     def methods(self) -> list[ServerMethod]:
         """The methods of this service, for the method table."""
@@ -108,7 +111,7 @@ class CertificateService:
             raise refusal("this certificate is not from the cluster's own CA; renew it where it was issued")
         response = pb.RenewResponse(authorities=self._trust.authorities_pem())
         if request.is_forced or is_due(old, now) or not is_signed_by(old, issuer.certificate):
-            response.certificate = issuer.issue(old.subject, old.public_key(), now).public_bytes(PEM)
+            response.certificate = issuer.issue(old.subject, old.public_key(), self._span()).public_bytes(PEM)
         return self._encoded(response)
 
     # --- for administrators --------------------------------------------------------------------------
@@ -206,7 +209,8 @@ class CertificateService:
     def _status(self, issued: Iterable[pb.Issued]) -> bytes:
         response = pb.RegisterResponse(issued=issued)
         if self._trust.is_managed:
-            awaited = waiting_for(self._register, self._membership.listed(), self._others.connected(), self._now())
+            reached = self._span().reached
+            awaited = waiting_for(self._register, self._membership.listed(), self._others.connected(), reached)
             response.authority.CopyFrom(self._register.authority)
             response.waiting_for.extend(awaited)
             response.outsiders.extend(name_of(each) for each in self._others.outsiders())

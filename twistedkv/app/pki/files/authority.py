@@ -13,6 +13,7 @@ from cryptography import x509
 
 from twistedkv.app.pki.files.directory import CertificateFileError, Certificates, Pair, read_keys
 from twistedkv.app.pki.files.signing import Issuer
+from twistedkv.app.pki.files.span import Span
 from twistedkv.privatefiles import replace_file
 from twistedkv.protocols.tls.issued import CA_NAME, PEM, Key, key_pem
 
@@ -72,7 +73,7 @@ def issuers_among(authorities: Sequence[x509.Certificate], keys: Sequence[Key]) 
     return issuers
 
 
-def ensure_issuers(ca: Pair, now: datetime) -> list[Issuer]:
+def ensure_issuers(ca: Pair, now: datetime | Span) -> list[Issuer]:
     """The CAs that can sign: they have not expired, and their key is there. Creates a CA if there is no certificate.
 
     Returns:
@@ -91,7 +92,7 @@ def ensure_issuers(ca: Pair, now: datetime) -> list[Issuer]:
         issuers = _read_issuers(ca)
     except (OSError, ValueError, TypeError) as error:
         raise CertificateFileError(f"the CA in {ca.certificate.parent} cannot be used: {error}") from error
-    valid = [each for each in issuers if each.certificate.not_valid_after_utc > now]
+    valid = [each for each in issuers if each.certificate.not_valid_after_utc > Span.of(now).now]
     if not valid:
         raise CertificateFileError(f"the CA in {ca.certificate} has expired")
     return valid

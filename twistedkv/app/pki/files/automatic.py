@@ -3,18 +3,19 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from pathlib import Path
 
 from twisted.logger import Logger
 
 from twistedkv.app.hints import connection_lines
-from twistedkv.app.pki.files.authority import has_authority, keeps_key_elsewhere
-from twistedkv.app.pki.files.directory import CertificateFileError, Certificates, Pair
+from twistedkv.app.pki.files.authority import has_authority, keeps_key_elsewhere, trusted_authorities
+from twistedkv.app.pki.files.clock import remember_reading, span_at
+from twistedkv.app.pki.files.directory import CertificateFileError, Certificates, Pair, make_home
 from twistedkv.app.pki.files.issuing import ensure_certificates, given_certificates
 from twistedkv.app.pki.files.options import own_files, validity_days, why_not_managed
-from twistedkv.app.pki.files.signing import date_of
+from twistedkv.app.pki.files.span import Span
 from twistedkv.app.platform import Platform
 from twistedkv.config.addresses import is_wildcard
 from twistedkv.config.options import Config
@@ -29,7 +30,7 @@ def with_own_certificates(config: Config, platform: Platform) -> Config:
     """Add automatically created certificates to ``config``, for clients, peers or both, where it does not name any.
 
     Those that are missing or due are created. If the directory has a CA certificate without its key, the certificates
-    in it are only checked.
+    in it are only checked. What has expired only by a clock that may be wrong does not keep the member from starting.
 
     Raises:
         CertificateFileError: the files are unusable, or others could not verify new certificates.
@@ -40,11 +41,11 @@ def with_own_certificates(config: Config, platform: Platform) -> Config:
     directory = config.own_certificates_directory.absolute()
     if not has_authority(directory):
         _check_new_authority_will_do(config, directory)
-    now = date_of(platform.wall_s())
     if keeps_key_elsewhere(directory):
-        files = given_certificates(directory, sorted(_advertised_hosts(config)), now=now)
+        reached = span_at(config, platform.wall_s()).reached
+        files = given_certificates(directory, sorted(_advertised_hosts(config)), now=reached)
     else:
-        files = ensure_certificates(directory, _all_hosts(config, platform), now=now, days=validity_days(config))
+        files = _ensure_certificates(config, _all_hosts(config, platform), platform.wall_s())
     if config.makes_client_certificates:
         config = _with_client_files(config, files)
     if config.makes_peer_certificates:
@@ -64,9 +65,7 @@ def renew_own_certificates(config: Config, platform: Platform) -> None:
     if makes_certificates(config):
         with_own_certificates(config, platform)
     elif not why_not_managed(config) and own_files(config).ca.key.exists():  # the options name the usual files
-        directory = config.own_certificates_directory.absolute()
-        now = date_of(platform.wall_s())
-        ensure_certificates(directory, [platform.host_name()], now=now, days=validity_days(config))
+        _ensure_certificates(config, [platform.host_name()], platform.wall_s())
 
 
 def makes_certificates(config: Config) -> bool:
@@ -85,6 +84,31 @@ def explain_certificates(config: Config) -> None:
         directory=str(directory),
         lines=connection_lines(config),
     )
+
+
+def _ensure_certificates(config: Config, hosts: Sequence[str], wall_s: float) -> Certificates:
+    """Create what is missing or due, with dates that allow for a wrong clock."""
+    directory = config.own_certificates_directory.absolute()
+    if not has_authority(directory):
+        _check_authority_is_not_lost(config)
+        make_home(directory)
+    remember_reading(config, wall_s)  # first, or the dates of new certificates would pass for earlier readings
+    span = span_at(config, wall_s)
+    if has_authority(directory):
+        last_end = max(each.not_valid_after_utc for each in trusted_authorities(own_files(config).ca))
+        if last_end <= span.now:  # no certificate could be valid by this clock, so only the other time matters
+            span = Span.of(span.reached)
+    return ensure_certificates(directory, hosts, now=span, days=validity_days(config))
+
+
+def _check_authority_is_not_lost(config: Config) -> None:
+    """Refuse to create a CA beside the certificates of an earlier one. That would shut out all who trust it."""
+    files = own_files(config)
+    if any(pair.certificate.exists() for pair in files.leaves.values()):
+        raise CertificateFileError(
+            f"{files.ca.certificate} is missing; copy it from another member or from a client, or delete "
+            f"{files.ca.certificate.parent} to get a new CA, which no client or member trusts"
+        )
 
 
 def _check_new_authority_will_do(config: Config, directory: Path) -> None:

@@ -72,7 +72,7 @@ class CertificateDates(PeriodicTask, Collector):
                 _log.warn("cannot read the certificate {file}: {error}", file=file, error=error)
                 continue
             if days < 0:
-                _log.error("the certificate {file} has expired", file=file)
+                _log.error("the certificate {file} has expired; check this machine's clock, or renew it", file=file)
             elif days < WARNED_DAYS:
                 _log.warn("the certificate {file} expires in {days} days", file=file, days=int(days))
 

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import replace
-from datetime import datetime
+from datetime import datetime, timedelta
 from pathlib import Path
 from typing import Final
 
@@ -37,6 +37,7 @@ from twistedkv.app.pki.files.directory import (
     read_keys,
 )
 from twistedkv.app.pki.files.signing import (
+    BACKDATE,
     LEAF_DAYS,
     Issuer,
     hosts_of,
@@ -45,9 +46,10 @@ from twistedkv.app.pki.files.signing import (
     subject_names,
     subject_of,
 )
+from twistedkv.app.pki.files.span import Span
 from twistedkv.privatefiles import replace_file
 from twistedkv.protocols.tls.certificates import common_name, is_good_for
-from twistedkv.protocols.tls.issued import CLIENT_NAME, PEER_NAME, PEM, Key, key_pem, new_key
+from twistedkv.protocols.tls.issued import CLIENT_NAME, PEER_NAME, PEM, Key, is_our_authority, key_pem, new_key
 
 LOOPBACK: Final = ("localhost", "127.0.0.1", "::1")  # in the certificates of all servers and peers
 
@@ -55,7 +57,7 @@ _MAX_KEPT_HOSTS: Final = 64  # of a certificate that is replaced; a pod gets ano
 
 
 def ensure_certificates(
-    directory: str | Path, hosts: Sequence[str], *, now: datetime, days: int = LEAF_DAYS
+    directory: str | Path, hosts: Sequence[str], *, now: datetime | Span, days: int = LEAF_DAYS
 ) -> Certificates:
     """Create a CA and the three certificates in ``directory``, unless valid ones exist.
 
@@ -185,7 +187,7 @@ def given_certificates(directory: str | Path, hosts: Sequence[str], *, now: date
 
 
 def _issue_missing(
-    files: Certificates, issuers: Sequence[Issuer], hosts: Sequence[str], now: datetime, days: int
+    files: Certificates, issuers: Sequence[Issuer], hosts: Sequence[str], now: datetime | Span, days: int
 ) -> None:
     """Create what is missing, faulty, not valid yet, or due. A certificate keeps its key, its CA and its hosts."""
     for name, pair in files.leaves.items():
@@ -197,16 +199,29 @@ def _issue_missing(
             continue
         issuer = next((each for each in issuers if is_signed_by(old, each.certificate)), issuers[0])
         is_faulty = bool(_fault(pair, [issuer.certificate], wanted, is_peer=name == PEER_NAME))
-        # If the CA is not valid yet either, the clock is probably behind now, and a new certificate would not help.
-        is_from_future = issuer.certificate.not_valid_before_utc <= now < old.not_valid_before_utc
-        if is_faulty or is_from_future or is_due(old, now):
+        if is_faulty or _needs_new_dates(old, issuer.certificate, Span.of(now), days):
             kept = hosts_of(old)[:_MAX_KEPT_HOSTS]
             names = list(dict.fromkeys([*kept, *wanted]))
             _write(pair, own_key(pair), issuer, name=name, hosts=names, now=now, days=days)
 
 
+def _needs_new_dates(certificate: x509.Certificate, authority: x509.Certificate, span: Span, days: int) -> bool:
+    """Whether a certificate is due, or was issued while the clock was ahead."""
+    # If the CA is not valid yet either, the clock is probably behind now, and a new certificate would not help.
+    is_from_future = authority.not_valid_before_utc <= span.now < certificate.not_valid_before_utc
+    ends_too_late = span.is_too_far(certificate.not_valid_after_utc, timedelta(days=days) + BACKDATE)
+    return is_from_future or (ends_too_late and is_our_authority(authority)) or is_due(certificate, span.latest, days)
+
+
 def _write(
-    pair: Pair, key: Key, issuer: Issuer, *, name: str, hosts: Sequence[x509.GeneralName], now: datetime, days: int
+    pair: Pair,
+    key: Key,
+    issuer: Issuer,
+    *,
+    name: str,
+    hosts: Sequence[x509.GeneralName],
+    now: datetime | Span,
+    days: int,
 ) -> None:
     """Create a certificate for ``key``. After a crash between the two files, the next call creates it again."""
     certificate = issuer.issue(subject_of(name), key.public_key(), now, days, () if name == CLIENT_NAME else hosts)

@@ -16,6 +16,7 @@ from cryptography.hazmat.primitives.asymmetric import ed448, ed25519
 from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKeyTypes
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
+from twistedkv.app.pki.files.span import Span
 from twistedkv.protocols.tls.issued import INVITATION_NAME, PEER_NAME, SERVER_NAME, Key, new_key
 
 CA_DAYS: Final = 3650
@@ -37,7 +38,7 @@ class Issuer:
     key: Key
 
     @classmethod
-    def create(cls, name: str, now: datetime) -> Issuer:
+    def create(cls, name: str, now: datetime | Span) -> Issuer:
         """A new CA."""
         key = new_key()
         subject = subject_of(name)
@@ -49,7 +50,7 @@ class Issuer:
         self,
         subject: x509.Name,
         public_key: CertificatePublicKeyTypes,
-        now: datetime,
+        now: datetime | Span,
         days: int = LEAF_DAYS,
         hosts: Sequence[x509.GeneralName] = (),
     ) -> x509.Certificate:
@@ -120,10 +121,12 @@ def is_signed_by(certificate: x509.Certificate, authority: x509.Certificate) -> 
     return True
 
 
-def is_due(certificate: x509.Certificate, now: datetime) -> bool:
+def is_due(certificate: x509.Certificate, now: datetime, days: int = LEAF_DAYS) -> bool:
     """Whether two thirds of its life are over, and a little more, so that not all are renewed at the same time."""
     end = certificate.not_valid_after_utc
     life = max(end - certificate.not_valid_before_utc - BACKDATE, timedelta())
+    # A certificate that begins early, to allow for a wrong clock, would be due at once.
+    life = min(life, timedelta(days=CA_DAYS if certificate.issuer == certificate.subject else days))
     share_left = 1 - _RENEWED_AFTER - _SPREAD * _position_in_spread(certificate)
     return now >= end - life * share_left
 
@@ -146,15 +149,18 @@ def _usages(subject: x509.Name) -> list[x509.ObjectIdentifier]:
 
 
 def _builder(
-    subject: x509.Name, public_key: CertificatePublicKeyTypes, now: datetime, life: timedelta
+    subject: x509.Name, public_key: CertificatePublicKeyTypes, now: datetime | Span, life: timedelta
 ) -> x509.CertificateBuilder:
+    span = Span.of(now)
+    if subject == subject_of(SERVER_NAME):  # macOS refuses a server's certificate for more than 825 days
+        span = span.not_before(span.now - timedelta(days=LEAF_DAYS))
     return (
         x509.CertificateBuilder()
         .subject_name(subject)
         .public_key(public_key)
         .serial_number(x509.random_serial_number())
-        .not_valid_before(now - BACKDATE)
-        .not_valid_after(now + life)
+        .not_valid_before(span.earliest - BACKDATE)
+        .not_valid_after(span.latest + life)
     )
 
 

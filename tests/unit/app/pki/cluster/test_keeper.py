@@ -69,6 +69,7 @@ class BeginningTests(KeeperCase):
         for at in (1, 3):
             self.assertIn("--peer-cert-allowed-cn", self.refused("Adopt", ADOPT, at=at))
         self.jump(days=8 * 365)
+        self.jump(days=3)  # which confirms the clock
         self.assert_not_begun()
 
     def test_stop_during_the_beginning(self) -> None:
@@ -96,18 +97,20 @@ class BeginningTests(KeeperCase):
             self.answer("Adopt", pb.AdoptRequest(private_key=self.ca.key.read_bytes()), at=2).outsiders, []
         )
         for files in self.files.values():
-            self.assertGreater(min(each.not_valid_before_utc for each in files.certificates()), BEGIN)
+            self.assertGreater(min(each.not_valid_after_utc for each in files.certificates()), BEGIN + timedelta(600))
 
     def test_key_kept_away(self) -> None:
         """A CA that is due is not replaced by itself if a member was deliberately left without its key."""
         self.found(with_key=(1, 2))
         self.jump(days=8 * 365)
+        self.jump(days=3)  # which confirms the clock
         self.assert_not_begun()
 
     def test_expired_authority(self) -> None:
         """A clock that is beyond the end of the CA does not begin the register."""
         self.found()
         self.jump(days=11 * 365)
+        self.jump(days=3)  # which confirms the clock
         self.assert_not_begun()
 
     def test_removal_and_revocation_while_down(self) -> None:
@@ -321,15 +324,19 @@ class RotationTests(KeeperCase):
         self.answer("Adopt", ADOPT)
         self.stop(self.stations[3])
         self.jump(days=8 * 365)
-        self.jump(days=2 * 365 - 46)
+        self.jump(days=3)  # which confirms the clock
+        self.jump(days=2 * 365 - 52)
+        self.jump(days=3)
         self.assertEqual(self.waiting(), ["member m3 (not running)"])
         self.jump(days=2)
         self.assert_replaced()
 
     def test_wrong_clock(self) -> None:
-        """A leader whose clock is years ahead cannot give the others a CA that is not valid yet."""
+        """A leader whose clock stays years ahead cannot give the others a CA that is not valid yet."""
         self.answer("Adopt", ADOPT)
         self.ahead[1] = timedelta(days=3630)
+        self.jump(days=1)
+        self.jump(days=3)  # which confirms the clock
         self.run_for(15.0)
         self.assertEqual((self.register.authority.stage, self.issuers(2)), (pb.TRUSTING, [self.old.subject] * 3))
 

@@ -162,6 +162,7 @@ class SingleMemberTests(KeeperCase):
         for each in (*shops, ann, unseen):
             self.assertIn("revoked", self.refused("Renew", pb.RenewRequest(), each))
         self.jump(days=400)
+        self.jump(days=3)  # which confirms the clock
         self.assertIsNone(self.register.issued(id_of(bob)))
         self.assertLessEqual(set(map(id_of, (*shops, ann, unseen))), self.register.revoked)
         self.assertEqual(set((self.home(1) / "revoked").read_text().split()), self.register.revoked)

@@ -51,7 +51,7 @@ class CertificateDatesTests(SynchronousTestCase):
             self.clock.advance(DAY_S)
         self.assertEqual(self.lines, [f"the certificate {self.file} expires in {days} days" for days in (29, 28, 27)])
         self.clock.advance(30 * DAY_S)
-        self.assertEqual(self.lines[-1], f"the certificate {self.file} has expired")
+        self.assertIn(f"{self.file} has expired", self.lines[-1])
 
     def test_metric(self) -> None:
         """Dashboards can show the date. Unreadable files are not in it."""

@@ -1,0 +1,36 @@
+"""The time of day as far as it is known, for a machine whose clock may be wrong."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+from datetime import datetime, timedelta
+
+
+@dataclass(frozen=True, slots=True)
+class Span:
+    """The times that may be the true one. A new certificate is valid at all of them.
+
+    :mod:`twistedkv.app.pki.files.clock` says how a member finds them.
+    """
+
+    now: datetime  # what the clock shows
+    earliest: datetime  # <= now
+    latest: datetime  # >= now
+    reached: datetime  # <= now, and not much after the true time: for steps that cannot be undone
+    is_from_history: bool = True  # False if only the clock was asked
+
+    @classmethod
+    def of(cls, time: datetime | Span) -> Span:
+        """The span itself, or that of a time that is taken to be right."""
+        if isinstance(time, Span):
+            return time
+        return cls(now=time, earliest=time, latest=time, reached=time, is_from_history=False)
+
+    def not_before(self, time: datetime) -> Span:
+        """This span without the part before ``time``. The result is only good for the dates of a certificate."""
+        return replace(self, earliest=max(self.earliest, time), latest=max(self.latest, time))
+
+    def is_too_far(self, end: datetime, life: timedelta) -> bool:
+        """Whether a certificate with this ``life`` can only have got this ``end`` from a clock that was ahead."""
+        may_be_behind = self.now < self.latest or not self.is_from_history
+        return not may_be_behind and end > self.now + life
