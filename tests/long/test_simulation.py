@@ -14,7 +14,7 @@ from tests.simulation.checks.truth import Violation
 from tests.simulation.faults import KINDS
 from tests.simulation.machines.network import PERFECT
 from tests.simulation.machines.observed import Parts
-from tests.simulation.plan import ALL_FEATURES
+from tests.simulation.plan import ALL_FEATURES, WRONG_CLOCKS
 from tests.simulation.seedscase import SeedsCase
 from tests.simulation.world import TRACE_LINES, World, run_seed, scratch
 
@@ -40,6 +40,10 @@ class ManySeedsTests(SeedsCase):
         """A healthy majority makes progress during each kind of ordeal."""
         for ordeal in ordeals.KINDS:
             self.simulate(range(3), ordeal=ordeal, size=3, chaos_s=10.0)
+
+    def test_wrong_clocks(self) -> None:
+        """Clocks that are wrong most of the time shut nobody out."""
+        self.simulate(range(2, 2 + scaled(20)), **WRONG_CLOCKS)
 
     def test_leases_on_slow_disks(self) -> None:
         """A lease can be renewed as soon as its grant is acknowledged, even if the leader has the slowest disk."""
@@ -93,6 +97,12 @@ class SabotageTests(SynchronousTestCase):
         text = self.caught(sabotage.RETRIES_A_FAILED_SYNC, faults=("broken database", "kill"), snapshot_count=10)
         self.assertIn("does not serve", text.splitlines()[-1])
         self.assertIn("is too old", text)
+
+    def test_a_clock_that_is_believed(self) -> None:
+        """A member that believes its clock deletes records, or issues certificates that are refused later."""
+        with sabotage.LACKING["doubt-of-the-clock"]():
+            text = self.caught(Parts(), **WRONG_CLOCKS)
+        self.assertRegex(text.splitlines()[-1], "lost the record|wrong dates|forced|has expired")
 
     def test_a_forgotten_vote(self) -> None:
         """A member that does not store its vote can vote twice in a term if it restarts in between."""

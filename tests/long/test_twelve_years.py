@@ -52,7 +52,7 @@ class TwelveYearsTests(ManagedCase):
         etcdctl = [etcdctl_path(), f"--endpoints={running[-1]}", "--insecure-skip-tls-verify", "--dial-timeout=30s"]
         curl = [require("curl", package="curl"), "-sS", *(part for each in files_in(files) for part in each.split("="))]
         for command, variables in (
-            ([*etcdctl, *files_in(files), "put", "etcdctl", "value"], {}),
+            ([*etcdctl, "--command-timeout=30s", *files_in(files), "put", "etcdctl", "value"], {}),
             ([*curl, "--fail-early", "--fail", *(f"{each}/version" for each in running)], self.variables),
         ):
             done = subprocess.run(command, env=variables, capture_output=True, timeout=HANG_S, check=False)

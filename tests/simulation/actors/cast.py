@@ -23,6 +23,7 @@ from tests.simulation.actors.watching import SimulatedWatcher
 from tests.simulation.checks.buffers import check_buffers
 from tests.simulation.checks.restores import check_restore
 from tests.simulation.checks.secrecy import check_secrecy
+from tests.simulation.checks.trust import KeptRecords
 from twistedkv.pb.certificates_pb2 import Invitation, RedeemRequest, RedeemResponse
 
 
@@ -58,7 +59,7 @@ class Cast:
             self._start(Doorkeeper(world, [Guest, HTTPGuest] if plan.http else [Guest]))
         if plan.certificates:
             self.residents = [Resident(world, "busy", pause_s=1.0), Resident(world, "idle", pause_s=8.0)]
-            self._start(Browser(world), *self.residents)
+            self._start(Browser(world), *self.residents, Repeater(world, 0.25, KeptRecords().check))
         if plan.encryption:
             self._start(Repeater(world, 10.0, _change_the_key), Repeater(world, 1.0, check_secrecy))
         if plan.backups:

@@ -22,6 +22,28 @@ from twistedkv.errors import KVError
 from twistedkv.protocols.tls.contexts import TLSConfig
 
 
+class KeptRecords:
+    """No record of the register is deleted, because a run is too short for any certificate to expire."""
+
+    def __init__(self) -> None:
+        self._known: dict[object, dict[str, str]] = {}  # by process: the names in its records, by key
+
+    def check(self, world: Any) -> None:
+        """Compare the register of each member with what it had at the last call.
+
+        Raises:
+            Violation: a record is gone.
+        """
+        for machine in world.machines.values():
+            if not machine.serves:
+                continue
+            names = {each.key: each.name for each in machine.member.state.applier.register.all_issued()}
+            lost = sorted(name for key, name in self._known.get(machine.process, {}).items() if key not in names)
+            if lost:
+                raise Violation(f"{machine.name} has lost the records of {', '.join(lost)}")
+            self._known[machine.process] = names
+
+
 async def check_trust(world: Any) -> None:
     """Let each member, and the administrator on its machine, connect to the next member, and clients to all.
 
