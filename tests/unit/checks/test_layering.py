@@ -21,7 +21,7 @@ ORDER = {
     "twistedkv.server": "ids waiters metrics auth integrity versions watch persistence bootstrap "
     "etcdfiles snapshot core parts backup peersite member builder membership lease tasks",
     "twistedkv.app.pki": "files cluster",
-    "twistedkv.app.pki.files": "signing directory authority issuing options",
+    "twistedkv.app.pki.files": "span signing directory authority issuing options clock",
     "twistedkv.app.pki.cluster": "records rotation ownfiles trust others clients following leading keeper invitations "
     "service joining builder",
 }
