@@ -14,11 +14,13 @@ from cryptography import x509
 from tests.simulation.actors.connection import Connection
 from tests.simulation.actors.residents import Resident
 from tests.simulation.checks.truth import Violation
+from tests.simulation.machines.clock import EPOCH_S
 from tests.simulation.machines.machine import Machine
 from tests.simulation.machines.tls import is_valid_at, shake_hands
-from twistedkv.app.pki.cluster.records import id_of
+from twistedkv.app.pki.cluster.records import INVITATIONS, id_of
 from twistedkv.app.pki.files.directory import Certificates
 from twistedkv.errors import KVError
+from twistedkv.pb.certificates_pb2 import Issued
 from twistedkv.protocols.tls.contexts import TLSConfig
 
 
@@ -37,7 +39,8 @@ class KeptRecords:
         for machine in world.machines.values():
             if not machine.serves:
                 continue
-            names = {each.key: each.name for each in machine.member.state.applier.register.all_issued()}
+            records = machine.member.state.applier.register.all_issued()
+            names = {each.key: each.name for each in records if not _was_never_valid(each)}
             lost = sorted(name for key, name in self._known.get(machine.process, {}).items() if key not in names)
             if lost:
                 raise Violation(f"{machine.name} has lost the records of {', '.join(lost)}")
@@ -57,6 +60,11 @@ async def check_trust(world: Any) -> None:
         await _check_administrator(one, other)
         for resident in world.cast.residents:
             await _check_resident(resident, one)
+
+
+def _was_never_valid(issued: Issued) -> bool:
+    """Whether this is an invitation from a member whose clock was behind. Invitations go by the clock alone."""
+    return issued.use in INVITATIONS and issued.expires < EPOCH_S
 
 
 def _check_peers(one: Machine, other: Machine) -> None:
