@@ -21,6 +21,8 @@ from twistedkv.app.healing.examination import Finding, Verdict
 from twistedkv.app.healing.healer import Healer
 from twistedkv.app.pki.cluster import ownfiles
 from twistedkv.app.pki.cluster.revoking import Revocations
+from twistedkv.app.pki.files.clock import _History
+from twistedkv.app.pki.files.span import Span
 from twistedkv.errors import KVError
 from twistedkv.protocols.tls.refusals import Enforcement
 from twistedkv.protocols.tls.revocation import RevocationWatch
@@ -184,6 +186,7 @@ LACKING: dict[str, Callable[[], MonkeyPatcher]] = {
         "closing-before-confirming": [(Enforcement, "run", lambda _: succeed(None))],
         "revocation-of-deleted-users": [(Revocations, "_of_user", lambda *_: [])],
         "revocation-of-open-connections": [(AccessControl, "is_revoked", lambda *_: False)],
+        "doubt-of-the-clock": [(_History, "span", lambda _, now: Span.of(now))],
         "handover": [(Watchdog, "_judge", lambda _: Stuck.NO)],
         "limit-of-reads": [(Ledger, "has_room", lambda *_: True)],
         "limit-of-the-log": [(RaftState, "is_full", False)],

@@ -19,11 +19,13 @@ from tests.simulation.actors.http.guests import HTTPGuest
 from tests.simulation.actors.http.locking import Locker
 from tests.simulation.actors.leasing import Owner
 from tests.simulation.actors.oldprogram import Finisher, OldProgram
+from tests.simulation.actors.residents import Resident
 from tests.simulation.actors.v2clients import V2Client
 from tests.simulation.actors.watching import SimulatedWatcher
 from tests.simulation.checks.buffers import check_buffers
 from tests.simulation.checks.restores import check_restore, check_retention
 from tests.simulation.checks.secrecy import check_secrecy
+from tests.simulation.checks.trust import KeptRecords
 from twistedkv.pb.certificates_pb2 import Invitation, RedeemRequest, RedeemResponse
 
 
@@ -35,6 +37,7 @@ class Cast:
         self._actors: list[Actor] = []
         self._watchers: list[SimulatedWatcher] = []
         self._followers: list[Poller | Streamer] = []
+        self.residents: list[Resident] = []
 
     def start_clients(self) -> None:
         """Start those who read and write."""
@@ -57,7 +60,9 @@ class Cast:
         if plan.users or plan.certificates:
             self._start(Doorkeeper(world, [Guest, HTTPGuest] if plan.http else [Guest]))
         if plan.certificates:
-            self._start(Browser(world), KeyLoser(world))
+            self.residents = [Resident(world, "busy", pause_s=1.0), Resident(world, "idle", pause_s=8.0)]
+            self._start(Browser(world), *self.residents, Repeater(world, 0.25, KeptRecords().check))
+            self._start(KeyLoser(world))
         if plan.encryption:
             self._start(Repeater(world, 10.0, _change_the_key), Repeater(world, 1.0, check_secrecy))
         if plan.backups:

@@ -23,8 +23,10 @@ from twistedkv.app.pki.cluster.records import RegisterWriter
 from twistedkv.app.pki.cluster.revoking import Confirmations, Revocations
 from twistedkv.app.pki.cluster.service import CertificateService
 from twistedkv.app.pki.cluster.trust import Trust
+from twistedkv.app.pki.files.clock import span_at
 from twistedkv.app.pki.files.options import why_not_managed
 from twistedkv.app.pki.files.signing import date_of
+from twistedkv.app.pki.files.span import Span
 from twistedkv.protocols.rpc import ServerMethod
 from twistedkv.protocols.tls.layer import ReloadingContext, ServerContext
 from twistedkv.server.member import Member
@@ -76,6 +78,9 @@ def build_certificates(
     def now() -> datetime:
         return date_of(wall_s())
 
+    def span() -> Span:
+        return span_at(config, wall_s())
+
     files = OwnFiles(config)
     writer = RegisterWriter(applier=member.state.applier, proposer=member.requests.proposer, random=random)
     trust = Trust(register=register, files=files, excluded_because=why_not_managed(config))
@@ -119,7 +124,7 @@ def build_certificates(
         trust=trust,
         others=others,
         random=random,
-        now=now,
+        span=span,
     )
     keeper = Keeper(
         clock=member.reactor,
@@ -145,7 +150,7 @@ def build_certificates(
         trust=trust,
         others=others,
         keeper=keeper,
-        now=now,
+        span=span,
     )
     enforcements = [each.enforcement for each in contexts if isinstance(each, ServerContext)]
     revocations = Revocations(
@@ -182,6 +187,7 @@ def build_certificates(
         revocations=revocations,
         confirmations=confirmations,
         now=now,
+        span=span,
     )
     promotion = partial(
         become_voter,
