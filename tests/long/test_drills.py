@@ -1,4 +1,4 @@
-"""The drills in docs/backup.md, run on this machine."""
+"""The drills in docs/backup.md, run on this machine. :mod:`tests.long.test_worst_day` has those with invitations."""
 
 from __future__ import annotations
 
@@ -25,11 +25,16 @@ class DrillTests(LocalClusterCase):
         text = (ROOT / "docs" / "backup.md").read_text()
         ports = {str(usual): str(port) for port, usual in enumerate(chain.from_iterable(PORTS), self.first_port)}
         text = re.sub(rf":({'|'.join(ports)})\b", lambda found: f":{ports[found[1]]}", text)
-        self.blocks = re.findall(r"^```sh\n(.*?)^```$", text, re.MULTILINE | re.DOTALL)
+        self.page = text
 
-    def test_restore_on_new_machines(self) -> None:
+    def blocks(self, heading: str) -> list[str]:
+        """The blocks of commands from a heading on."""
+        return re.findall(r"^```sh\n(.*?)^```$", self.page.partition(f"# {heading}\n")[2], re.MULTILINE | re.DOTALL)
+
+    def test_several_members_from_a_file(self) -> None:
         """A server writes backups. The newest one becomes a cluster of three, by the documented commands."""
-        start, save, create, restore, check, *_ = self.blocks
+        start, save, *_ = self.blocks("Automatic backups")
+        create, restore, check, *_ = self.blocks("Several members from a file")
         url = "https://127.0.0.1"
         ports = f"export TWISTEDKV_LISTEN_CLIENT_URLS={url}:{self.first_port}\n"  # the defaults may be in use
         ports += f"export TWISTEDKV_LISTEN_PEER_URLS={url}:{self.first_port + 1}\n"
@@ -52,7 +57,7 @@ class DrillTests(LocalClusterCase):
     def test_lost_quorum(self) -> None:
         """Two of three members are lost, the third one continues alone, and one of the others is replaced, by the
         documented commands."""
-        start, lose_two, go_on, replace, start_new, *_ = self.blocks[5:]
+        start, lose_two, go_on, replace, start_new, *_ = self.blocks("When the quorum is lost")
         self.assertEqual(start, "tkv cluster\n")
         settings = "".join(line + "\n" for line in lose_two.splitlines() if line.startswith("export"))
         self.cluster().until("^Ctrl-C")

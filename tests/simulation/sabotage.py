@@ -22,6 +22,7 @@ from twistedkv.protocols.tls.revocation import RevocationWatch
 from twistedkv.raft.messages import Entry, HardState, Role, SnapshotMeta
 from twistedkv.raft.node import RaftNode
 from twistedkv.raft.state import RaftState, Stuck
+from twistedkv.server.backup.trust import TrustBackup
 from twistedkv.server.core.leaseclock import LeaseClock
 from twistedkv.server.core.readmemory import Ledger
 from twistedkv.server.core.reads import ReadIndexQueue
@@ -174,6 +175,7 @@ LACKING: dict[str, Callable[[], MonkeyPatcher]] = {
         "limit-of-reads": [(Ledger, "has_room", lambda *_: True)],
         "limit-of-the-log": [(RaftState, "is_full", False)],
         "limit-of-v2-events": [(V2History, "_trim", _nothing)],
+        "backup-of-trust": [(TrustBackup, "check", _nothing)],
         "second-look": [(Healer, "_examine", _believe_the_first_error)],
         "confirmed-heartbeat": [(Leases, "renew", _renew_unconfirmed)],
     }.items()

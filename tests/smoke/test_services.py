@@ -32,12 +32,13 @@ CHILDREN = [
     "audit-log",
     "encryption",
     "shipping",
+    "trust-backup",
     "client-ports",
     "leadership",
     "backup",
 ]
 AWAITED_THREADS = {"database", "wal", "audit"}
-UNAWAITED_THREADS = {"keys", "shipping", "backup"}  # a stop does not wait for them, because they may hang
+UNAWAITED_THREADS = {"keys", "shipping", "trust", "backup"}  # a stop does not wait for them, because they may hang
 
 
 def resources(member: MemberService) -> set[object]:

@@ -9,6 +9,7 @@ from tests.simulation.checks.restores import why_not_backed_up
 from tests.simulation.checks.secrecy import check_secrecy
 from tests.simulation.checks.trust import check_trust
 from tests.simulation.checks.truth import Violation
+from tests.simulation.checks.worstday import why_trust_not_backed_up
 from tests.simulation.machines.machine import Machine
 from tests.support.encryption import keyring
 from tests.support.hashes import hash_kv
@@ -39,6 +40,7 @@ def unsettled(world: Any) -> str | None:
     reason = world.cast.unfinished()
     if not reason and world.plan.backups:
         reason = why_not_backed_up(world, leader.state.applier.series)
+        reason = reason or why_trust_not_backed_up(world, leader.state.applier)
     return reason
 
 

@@ -29,5 +29,11 @@ class Condition:
 
     def device_of(self, thread: str) -> Device:
         """The device that the member's thread of this name waits for."""
-        devices = {"wal": self.log, "database": self.database, "backup": self.bucket, "shipping": self.bucket}
+        devices = {
+            "wal": self.log,
+            "database": self.database,
+            "backup": self.bucket,
+            "shipping": self.bucket,
+            "trust": self.bucket,
+        }
         return devices.get(thread) or Device()

@@ -17,6 +17,7 @@ from typing import Final, cast
 
 from twistedkv.app.data.directory import DATABASE_NAME, LOCK_NAME, DataDirectoryError, is_ours
 from twistedkv.app.data.kine import check_other_file, open_kine, storage_url
+from twistedkv.app.data.restoring import installed
 from twistedkv.app.data.stopped import kept_if_complete, locked, read_wal
 from twistedkv.app.data.urls import (
     former_storage,
@@ -25,21 +26,21 @@ from twistedkv.app.data.urls import (
     without_password,
 )
 from twistedkv.app.data.wal import choose_location, find_wal, location_in
+from twistedkv.app.pki.restoring import RestoredTrust
 from twistedkv.config.options import Config
-from twistedkv.privatefiles import make_directory, replace_file, sync_directory
+from twistedkv.privatefiles import sync_directory
 from twistedkv.server.bootstrap.founding import Founding, check_advertised, check_named, new_cluster
 from twistedkv.server.etcdfiles.database import ClusterPart, SnapshotDamagedError
 from twistedkv.server.etcdfiles.datadir import read_member
-from twistedkv.server.etcdfiles.saved import OnProgress, verify_checksum
+from twistedkv.server.etcdfiles.saved import OnProgress
 from twistedkv.server.ids import META_MEMBER
-from twistedkv.server.snapshot.load import open_etcd_file
-from twistedkv.server.snapshot.restore import META_ORIGIN, Source, begin_anew, write_member
+from twistedkv.server.snapshot.load import load_state, open_etcd_file
+from twistedkv.server.snapshot.restore import META_ORIGIN, Source, WithRecords, begin_anew, write_member
 from twistedkv.state.apply import META_APPLIED_INDEX
 from twistedkv.storage.backend import Backend, BackendError, Bucket
 from twistedkv.storage.encryption.database import EncryptedBackend, encrypted
 from twistedkv.storage.encryption.scratch import open_content
 from twistedkv.storage.encryption.sources import keyring_of
-from twistedkv.storage.encryption.streams import AUTHORITY_FILES
 from twistedkv.storage.keyring import Keyring
 from twistedkv.storage.sql.backend import SQLBackend
 from twistedkv.storage.wal.base import WALLocation
@@ -56,44 +57,44 @@ def restore_member(
     snapshot: Path,
     wal_dir: Path | None,
     *,
-    check_hash: bool,
     bump_revision: int,
     progress: OnProgress,
-    authority: Mapping[str, str] | None = None,
+    trust: RestoredTrust,
 ) -> None:
     """Create the data of a new cluster's member from a snapshot. After an error nothing is left.
 
     Args:
         config: names the new cluster, the data directory and the database, which must both be empty.
-        snapshot: a file saved from twistedkv or etcd, or without ``check_hash`` any database file of etcd's.
+        snapshot: any database file of etcd's or ours. The caller has verified its checksum, if it has one.
         wal_dir: the member's ``--wal-dir``. The data directory gets a link to the WAL, if its path is free, so that
             the member also finds the WAL without that option.
         bump_revision: see :meth:`~twistedkv.server.etcdfiles.database.EtcdFile.batches`.
-        progress: called while the file is checked, and again while it is converted.
-        authority: the files of the CA in an encrypted backup. The member gets them, unless it has a CA.
+        progress: called while the file is converted.
+        trust: see :func:`~twistedkv.app.data.restoring.trust_for`.
 
     Raises:
         BootstrapError: the cluster does not include this member.
-        SnapshotDamagedError: the snapshot is damaged, or has no checksum.
+        SnapshotDamagedError: the snapshot is damaged.
+        CertificateFileError: the database has another CA.
         DataDirectoryError, BackendError: there is data already, or it cannot be written.
         OSError, WALError: the snapshot cannot be read, or the WAL not written.
     """
     founding, wal_path = _plan_cluster(config, wal_dir)
-    if check_hash:
-        verify_checksum(snapshot, progress)
+    digest = _hash_of(snapshot)
+    digest.update(trust.digest.encode())
     with open_etcd_file(snapshot) as file:
         founding, cluster = begin_anew(founding, file, bump_revision)
         _create_member(
             config,
             wal_path,
-            _hash_of(snapshot),
-            file,
+            digest,
+            WithRecords(file, trust.records),
             cluster,
             founding,
             bump_revision,
             progress,
             link=True,
-            authority=authority,
+            pki=trust.files,
         )
 
 
@@ -168,6 +169,21 @@ def defragment(config: Config) -> None:
         backend.sync()
 
 
+def count_keys(config: Config, keyring: Keyring | None) -> int:
+    """Load the data of a stopped member as its start does, and return the number of its keys.
+
+    Raises:
+        DataDirectoryError, BackendError: the member is running, or its database cannot be used.
+    """
+    with _database(config, keyring) as backend:
+        return len(load_state(backend, config).store.index)
+
+
+def check_can_restore(config: Config, wal_dir: Path | None) -> None:
+    """Raise the errors of :func:`restore_member` that need no snapshot, because fetching one can take long."""
+    _plan_cluster(config, wal_dir)
+
+
 def _plan_cluster(config: Config, wal_dir: Path | None) -> tuple[Founding, Path]:
     """Check that a member of a new cluster can be created. Returns its identity, and the directory of its WAL."""
     check_named(config.initial_cluster, config.name)
@@ -195,7 +211,7 @@ def _create_member(
     progress: OnProgress,
     *,
     link: bool = False,
-    authority: Mapping[str, str] | None = None,
+    pki: Mapping[str, bytes | None] | None = None,
 ) -> None:
     """Create the directories, the database and the WAL, or what an earlier attempt has left to do.
 
@@ -203,6 +219,7 @@ def _create_member(
         wal_path: the directory of the WAL, unless the WAL belongs in the database.
         digest: identifies the content of ``file``.
         link: whether a link in the data directory leads to a WAL that is elsewhere.
+        pki: see :attr:`RestoredTrust.files`.
     """
     _check_no_other_wal(config, wal_path)
     digest.update(b"%x %d" % (founding.cluster_id, bump_revision))
@@ -226,12 +243,11 @@ def _create_member(
         record_storage(config.data_dir, config.storage)
         if link and location is directory:
             _link_wal(config.data_dir / "wal", wal_path)
-        if authority:
-            _install_authority(config.own_certificates_directory, authority)
-        if existing is None:
-            if isinstance(backend, EncryptedBackend) and not meta:
-                backend.note_unused()
-            write_member(file, cluster, founding, backend, location, bump_revision, origin, progress)
+        with installed(config, pki or {}, keyring):
+            if existing is None:
+                if isinstance(backend, EncryptedBackend) and not meta:
+                    backend.note_unused()
+                write_member(file, cluster, founding, backend, location, bump_revision, origin, progress)
 
 
 def _check_no_other_wal(config: Config, wal_path: Path) -> None:
@@ -249,15 +265,6 @@ def _check_no_other_member(config: Config, meta: Mapping[bytes, bytes], founding
         return
     if not _is_unused(meta) or meta[META_MEMBER] != b"%x" % founding.member_id:
         raise BackendError(f"{without_password(config.storage)} already has the data of a member")
-
-
-def _install_authority(directory: Path, authority: Mapping[str, str]) -> None:
-    """Write the files of a CA, unless there is a CA already."""
-    if (directory / "ca.crt").exists():
-        return
-    make_directory(directory)
-    for name in AUTHORITY_FILES:
-        replace_file(directory / name, authority[name].encode("latin-1"))
 
 
 def _is_unused(meta: Mapping[bytes, bytes]) -> bool:

@@ -249,11 +249,13 @@ class _Assembly:
         """Open the client ports, and start the services that accompany the clients' requests."""
         tree, config, member, platform = self._tree, self._config, self._member, self._platform
         audit, find_authors = self._add_audit_log() if config.audit_log else (None, None)
-        encryption, shipping, backup = data_tasks(
+        encryption, shipping, backup, trust = data_tasks(
             member, new_worker=platform.new_worker, new_place=platform.backup_place
         )
         self._add_data_task("encryption", encryption)
         self._add_data_task("shipping", shipping)  # before the ports, so that it stops after the last write
+        if trust is not None:
+            tree.add("trust-backup", trust)
         clients = ClientPortsService(
             member,
             platform,

@@ -6,9 +6,10 @@ Sources: etcd ``etcdctl/ctlv3/command/snapshot_command.go``, ``etcdutl/etcdutl/{
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 from typing import IO, TYPE_CHECKING
 
@@ -27,6 +28,7 @@ from twistedkv.cli.failures import CommandError, Status, file_error
 from twistedkv.cli.files import STREAM, is_device, open_output
 from twistedkv.cli.output import Unquoted, show, write_lines
 from twistedkv.cli.session import run_connected
+from twistedkv.cli.signals import unwinding_on_signals
 from twistedkv.cli.terminal import progress
 from twistedkv.config.types import BACKUP_KEEP, Retention
 from twistedkv.errors import KVError
@@ -35,16 +37,35 @@ from twistedkv.gocompat.sizes import size_text
 if TYPE_CHECKING:
     from twistedkv.client.transport.channel import Channel
     from twistedkv.client.transport.endpoints import Endpoint
-    from twistedkv.config.options import Config
     from twistedkv.pb.rpc_pb2 import ResponseHeader
     from twistedkv.server.backup.archive import Fetched
     from twistedkv.server.backup.location import Location
-    from twistedkv.server.backup.replay import Rebuilt, Restored
+    from twistedkv.server.backup.spans import Target
     from twistedkv.storage.keyring import Keyring
 
 _skip_hash_check_option = click.option(
     "--skip-hash-check", is_flag=True, help="Accept a file without a checksum, such as etcd's database."
 )
+
+_ca_option = click.option(
+    "--ca",
+    metavar="DIR",
+    type=click.Path(exists=True, file_okay=False, path_type=Path),
+    help="Directory with the CA and its key, such as an old member's pki. Encrypted automatic backups need none.",
+)
+
+
+def _moment_options(command: Callable[..., None]) -> Callable[..., None]:
+    """Pass a command ``at``, ``rev``, ``index`` and ``series``."""
+    number = click.IntRange(1)
+    for option in (
+        click.option("--series", metavar="ID", default="", help="Restore this series, if there are several."),
+        click.option("--index", metavar="N", type=number, help="Restore the moment of this entry of the log."),
+        click.option("--rev", metavar="REVISION", type=number, help="Restore the moment of this revision."),
+        click.option("--at", metavar="TIME", help='Restore this moment, such as "10 minutes ago" or 2026-12-17T14:00.'),
+    ):
+        command = option(command)
+    return command
 
 
 @click.group(cls=Group)
@@ -61,6 +82,7 @@ def snapshot() -> None:
     help="Treat FILE as a directory: add a backup, and keep the newest N. 24,7d,4w also keeps days and weeks.",
 )
 @key_options
+@unwinding_on_signals()
 def save(file: str, keep: Retention | None, **keys: str) -> None:
     """Save the data of a server to FILE, to s3://BUCKET/PREFIX, or to standard output if FILE is "-".
 
@@ -224,6 +246,7 @@ def list_spans(place: str) -> None:
 @_skip_hash_check_option
 @ignored_timeout_option
 @key_options
+@unwinding_on_signals()
 def snapshot_status(file: str, skip_hash_check: bool, **keys: str) -> None:
     """Verify that a snapshot can be restored, and show its hash, revision, number of keys, size and version.
 
@@ -248,18 +271,17 @@ def snapshot_status(file: str, skip_hash_check: bool, **keys: str) -> None:
     )
 
 
-@snapshot.command(example="snapshot restore backup.db --data-dir data --bump-revision 1000000000 --mark-compacted")
+@snapshot.command(example="snapshot restore s3://backups/kv --name a --address 10.0.0.1 --encryption-key-file keys")
 @exact_arguments("FILE", "snapshot restore requires exactly one argument")
-@click.option("--at", metavar="TIME", help='Restore this moment, such as "10 minutes ago" or 2026-12-17T14:00.')
-@click.option("--rev", metavar="REVISION", type=click.IntRange(1), help="Restore the moment of this revision.")
-@click.option("--index", metavar="N", type=click.IntRange(1), help="Restore the moment of this entry of the log.")
-@click.option("--series", metavar="ID", default="", help="Restore this series, if there are several.")
+@_moment_options
 @click.option("--data-dir", metavar="DIR", default="", help="Data directory to create.  [default: NAME.twistedkv]")
 @click.option("--wal-dir", metavar="DIR", help="Directory for the write-ahead log. [default: the data directory]")
 @storage_option
 @password_command_option
 @log_in_storage_option
 @click.option("--name", default="default", show_default=True, help="Name of the member.")
+@click.option("--address", metavar="HOST", default="", help="IP address or host name of the member's machine.")
+@_ca_option
 @click.option("--initial-cluster", metavar="NAME=URL,…", default="", help="All members of the new cluster.")
 @click.option(
     "--initial-cluster-token", metavar="TEXT", default="etcd-cluster", show_default=True, help="Token of the cluster."
@@ -271,13 +293,14 @@ def snapshot_status(file: str, skip_hash_check: bool, **keys: str) -> None:
 @click.option("--initial-memory-map-size", metavar="N", type=int, help="Ignored; the database is not memory-mapped.")
 @ignored_timeout_option
 @key_options
+@unwinding_on_signals()
 def restore(
     file: str,
     at: str | None,
     rev: int | None,
     index: int | None,
     series: str,
-    wal_dir: str | None,
+    ca: Path | None,
     log_in_storage: bool,
     skip_hash_check: bool,
     bump_revision: int,
@@ -285,68 +308,88 @@ def restore(
     initial_memory_map_size: int | None,
     **flags: str,
 ) -> None:
-    """Create the data directory of a member of a new cluster from a snapshot.
-
-    Run this command for each member with the same FILE, and then start the members with the same options. Restores
-    keys, their history, leases, users and v2 keys. FILE may be compressed. If clients cache or watch keys, use
-    --bump-revision to raise the revision above any that the clients have seen.
+    """Create the first member of a new cluster from backups, and print the command that starts it.
 
     If FILE is a directory with backups or s3://BUCKET/PREFIX, this restores the newest moment, or the one that you
-    choose. It prints the options that restore the same moment for the other members.
+    choose, with the latest CA and all revocations. FILE may also be a single snapshot, which may be compressed.
+    Restores keys, their history, leases, users and v2 keys. If clients cache or watch keys, use --bump-revision to
+    raise the revision above any that the clients have seen.
+
+    Invite the other members, or run this command for each of them with the same FILE and --initial-cluster.
     """
     if mark_compacted != bool(bump_revision):
         raise CommandError("--mark-compacted required if --bump-revision > 0", Status.BAD_ARGUMENTS)
+    location, target = _wanted(file, at, rev, index, series)
+    from twistedkv.cli.admin.restore import Request, restore_and_report
+
+    options = _as_options(flags) | {"log-in-storage": str(log_in_storage)}
+    keyring = keyring_from(flags)
+    request = Request(
+        name=file,
+        location=location,
+        open_single=partial(_opened, file, location, keyring),
+        check_hash=not skip_hash_check,
+        target=target,
+        series=series,
+        keyring=keyring,
+        ca=ca,
+    )
+    with file_errors():
+        restore_and_report(request, options, bump_revision)
+
+
+@snapshot.command(example="snapshot verify s3://backups/kv --encryption-key-file keys")
+@exact_arguments("PLACE", "snapshot verify requires a directory, s3://BUCKET/PREFIX or a file")
+@_moment_options
+@_ca_option
+@ignored_timeout_option
+@key_options
+@unwinding_on_signals()
+def verify(
+    place: str, at: str | None, rev: int | None, index: int | None, series: str, ca: Path | None, **keys: str
+) -> None:
+    """Rehearse a restore, say what it would bring back, and keep nothing.
+
+    This restores a member in TMPDIR, and loads its data as a start does. It does not change PLACE.
+    """
+    location, target = _wanted(place, at, rev, index, series)
+    from twistedkv.cli.admin.restore import Request, rehearse_and_report
+
+    keyring = keyring_from(keys)
+    request = Request(
+        name=place,
+        location=location,
+        open_single=partial(_opened, place, location, keyring),
+        check_hash=True,
+        target=target,
+        series=series,
+        keyring=keyring,
+        ca=ca,
+    )
+    with file_errors():
+        rehearse_and_report(request, _as_options(keys))
+
+
+def _wanted(
+    name: str, at: str | None, rev: int | None, index: int | None, series: str
+) -> tuple[Location | None, Target]:
+    """Where the backups are, and the moment that the options ask for."""
     if sum(each is not None for each in (at, rev, index)) > 1:
         raise CommandError("use only one of --at, --rev and --index", Status.BAD_ARGUMENTS)
     wants_moment = at is not None or bool(rev or index or series)
     with file_errors():
-        location = _locate(file, wants_place=wants_moment)
-    place = location.place if location is not None and location.is_whole_place else None
-    if wants_moment and place is None:
-        text = f"--at, --rev, --index and --series require a directory or s3://BUCKET/PREFIX, and {file} is none"
+        location = _locate(name, wants_place=wants_moment)
+    if wants_moment and not (location is not None and location.is_whole_place):
+        text = f"--at, --rev, --index and --series require a directory or s3://BUCKET/PREFIX, and {name} is none"
         raise CommandError(text, Status.BAD_ARGUMENTS)
-    from twistedkv.app.data.offline import restore_member
-    from twistedkv.config.load import load_config
-    from twistedkv.server.backup.archive import Archive
-    from twistedkv.server.backup.replay import rebuilt
     from twistedkv.server.backup.spans import Target
 
-    options = {name.replace("_", "-"): value for name, value in flags.items() if value}
-    options |= {"allow-plaintext": "true", "log-in-storage": str(log_in_storage)}
-    target = Target(time_ms=None if at is None else _time_ms(at), revision=rev, last=index)
-    restored = None
-    source: Fetched | Rebuilt
-    with file_errors(), ExitStack() as opened:
-        config = load_config(options, {})
-        keyring = keyring_from(flags)
-        if place is None:
-            source = opened.enter_context(_opened(file, location, keyring))
-        else:
-            with progress("Replaying") as report:
-                source = opened.enter_context(rebuilt(Archive(place, keyring), target, series, config, report))
-            restored = source.restored
-            token = _token_for(config.initial_cluster_token, restored)
-            config = load_config(options | {"initial-cluster-token": token}, {})
-        report = opened.enter_context(progress("Restoring"))
-        restore_member(
-            config,
-            source.path,
-            Path(wal_dir) if wal_dir else None,
-            check_hash=not skip_hash_check and restored is None,  # rebuilt() has verified its snapshot
-            bump_revision=bump_revision,
-            progress=report,
-            authority=source.authority,
-        )
-    _show_restored(file, config, wal_dir)
-    if restored is not None:
-        _show_moment(restored)
-    if keyring is not None:
-        _show_authority(is_restored=bool(source.authority))
+    return location, Target(time_ms=None if at is None else _time_ms(at), revision=rev, last=index)
 
 
-def _token_for(token: str, restored: Restored) -> str:
-    """Members that were restored to different moments get different cluster IDs, and so refuse each other."""
-    return f"{token}-{restored.series}-{restored.moment.last or restored.moment.time_ms}"
+def _as_options(flags: Mapping[str, str]) -> dict[str, str]:
+    """The member's options for the arguments of a command that were given."""
+    return {name.replace("_", "-"): value for name, value in flags.items() if value} | {"allow-plaintext": "true"}
 
 
 def _time_ms(text: str) -> int:
@@ -356,33 +399,6 @@ def _time_ms(text: str) -> int:
         return int(parse_time(text, datetime.now(UTC)).timestamp() * 1000)
     except ValueError as error:
         raise CommandError(f"--at: {error}", Status.BAD_ARGUMENTS) from None
-
-
-def _show_restored(name: str, config: Config, wal_dir: str | None) -> None:
-    from twistedkv.server.backup.bucket import SCHEME
-    from twistedkv.storage.wal.files import WAL
-
-    text = f"Restored {name if name.startswith(SCHEME) else Path(name)} to {config.data_dir}"
-    if config.log_in_storage:
-        text += "; start the member with --log-in-storage"
-    elif not WAL.exists(config.wal_directory):
-        text += f"; start the member with --wal-dir={wal_dir}"
-    click.echo(text, err=True)
-
-
-def _show_moment(restored: Restored) -> None:
-    same = f"--series {restored.series} {restored.moment.option}"
-    click.echo(f"The data is as of {restored.moment}. For other members, use: {same}", err=True)
-    if restored.is_vague:
-        text = "The next changes were shipped after a restart, without their exact times; --rev can restore them."
-        click.echo(text, err=True)
-
-
-def _show_authority(is_restored: bool) -> None:
-    text = "This snapshot has no CA. If clients are to keep their certificates, copy pki from an old member."
-    if is_restored:
-        text = "The CA was restored, so clients keep their certificates."
-    click.echo(text, err=True)
 
 
 @click.command(cls=Command, example="hashkv backup.db")
@@ -460,6 +476,7 @@ def _opened(name: str, location: Location | None, keyring: Keyring | None) -> It
 def file_errors(status: Status = Status.ERROR) -> Iterator[None]:
     """Turn errors of files and databases into a CommandError."""
     from twistedkv.app.data.directory import DataDirectoryError
+    from twistedkv.app.pki.files.directory import CertificateFileError
     from twistedkv.config.sources import ConfigError
     from twistedkv.server.backup.place import BackupError
     from twistedkv.server.bootstrap.founding import BootstrapError
@@ -471,7 +488,7 @@ def file_errors(status: Status = Status.ERROR) -> Iterator[None]:
         yield
     except OSError as error:
         raise CommandError(file_error(error), status) from error
-    except BackupError as error:
+    except (BackupError, CertificateFileError) as error:
         raise CommandError(str(error), status) from error
     except (BackendError, BootstrapError, ConfigError, DataDirectoryError, SnapshotDamagedError, WALError) as error:
         raise CommandError(str(error), status) from error

@@ -18,6 +18,7 @@ from twistedkv.cli.arguments import (
 from twistedkv.cli.command import Group
 from twistedkv.cli.failures import CommandError, Status
 from twistedkv.cli.output import write_lines
+from twistedkv.cli.signals import unwinding_on_signals
 from twistedkv.cli.terminal import key_count, progress
 from twistedkv.gocompat.sizes import size_text
 
@@ -63,10 +64,12 @@ def import_data(
     source, target = arguments[0], Path(arguments[-1])
     origin: Path | str = Path(source)
     from twistedkv.app.data.offline import import_kine, import_member, restore_member
+    from twistedkv.app.data.restoring import trust_for
     from twistedkv.config.load import load_config
+    from twistedkv.server.etcdfiles.saved import verify_checksum
 
     log = Path(wal_dir) if wal_dir else None
-    with file_errors(), progress("Importing") as report:
+    with unwinding_on_signals(), file_errors(), progress("Importing") as report:
         config = load_config(
             {
                 "data-dir": str(target),
@@ -83,9 +86,9 @@ def import_data(
             import_member(config, Path(source), log, report)
         else:
             with snapshot_input(source, keyring_from(keys)) as (path, authority):
-                restore_member(
-                    config, path, log, check_hash=True, bump_revision=0, progress=report, authority=authority
-                )
+                verify_checksum(path, report)
+                trust = trust_for(config, path, authority, origin=None, ca=None)
+                restore_member(config, path, log, bump_revision=0, progress=report, trust=trust)
     click.echo(f"Imported {origin} to {target}", err=True)
 
 

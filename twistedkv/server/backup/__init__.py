@@ -6,8 +6,9 @@ From the bottom up:
   and encrypts them. ``retention`` decides which ones to delete, and ``changes`` is the format of the changes.
 - ``spans`` finds the objects for a moment, and ``replay`` restores that moment.
 - ``location`` and ``manual`` save and read the snapshots that commands name.
-- ``automatic`` and ``shipping`` are the two tasks of a member with ``--backup-dir``. ``backlog`` has the changes that
+- ``automatic`` and ``shipping`` are two tasks of a member with ``--backup-dir``. ``backlog`` has the changes that
   wait to be shipped.
+- ``trust`` is a third task, and the format in which it stores the CA and the revocations.
 
 The tasks and the backlog run on the reactor's thread. Whatever uses a place blocks, so the tasks call it on threads of
 their own.

@@ -6,7 +6,7 @@
 from __future__ import annotations
 
 import zlib
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import IO, Final, NamedTuple
@@ -26,7 +26,7 @@ from twistedkv.server.backup.names import (
 from twistedkv.server.backup.place import INCOMPLETE, PART_BYTES, BackupError, Directory, Place, explained
 from twistedkv.server.backup.retention import select_snapshots, surplus_changes
 from twistedkv.storage.encryption.scratch import temporary_file
-from twistedkv.storage.encryption.streams import AUTHORITY_FILES, opened_stream, sealed_stream
+from twistedkv.storage.encryption.streams import AUTHORITY_CERTIFICATES, AUTHORITY_KEY, opened_stream, sealed_stream
 from twistedkv.storage.keyring import Keyring, MissingKeyError
 
 _GZIP: Final = 31  # zlib's wbits for that format, which has a CRC-32
@@ -72,14 +72,20 @@ class Archive:
 
     # --- the content of objects --------------------------------------------------------------------------
 
-    def write(self, name: str, parts: Iterable[bytes], reread: bool = True) -> None:
-        """Store an object, compressed if its name says so, and then encrypted; see :meth:`Place.write`."""
+    def write(
+        self, name: str, parts: Iterable[bytes], reread: bool = True, authority: Mapping[str, str] | None = None
+    ) -> None:
+        """Store an object, compressed if its name says so, and then encrypted; see :meth:`Place.write`.
+
+        Args:
+            authority: files of the CA, which are stored only with encryption. A snapshot gets the member's.
+        """
         if name.endswith(COMPRESSED):
             parts = _compressed(parts)
         if self.keyring is not None:
-            is_snapshot = Backup.named(name) is not None
-            authority = self._own_authority() if is_snapshot else {}
-            parts = sealed_stream(self.keyring, parts, authority)
+            if Backup.named(name) is not None:
+                authority = self._own_authority()
+            parts = sealed_stream(self.keyring, parts, authority or {})
         self.place.write(name, parts, reread)
 
     def read(self, name: str, authority: dict[str, str] | None = None) -> Iterator[bytes]:
@@ -115,10 +121,11 @@ class Archive:
 
     def _own_authority(self) -> dict[str, str]:
         """The files of the member's CA; none if it has no CA of its own, or lacks the CA's key."""
-        if self._certificates is not None:
-            with explained(self._certificates), suppress(FileNotFoundError):
-                return {name: (self._certificates / name).read_text("latin-1") for name in AUTHORITY_FILES}
-        return {}
+        if self._certificates is None:
+            return {}
+        with explained(self._certificates):
+            files = authority_files(self._certificates)
+        return files if files.keys() >= {AUTHORITY_CERTIFICATES, AUTHORITY_KEY} else {}
 
     # --- snapshots and changes ---------------------------------------------------------------------------
 
@@ -191,6 +198,20 @@ class Archive:
                 break
         if errors:
             raise errors[0]
+
+
+def authority_files(directory: Path) -> dict[str, str]:
+    """The CA's files in a ``pki`` directory, by name: its certificate and key, and all certificates without a key.
+
+    Raises:
+        OSError: one cannot be read. The directory need not exist.
+    """
+    further = [each.name for each in directory.glob("*.crt") if not each.with_suffix(".key").exists()]
+    files = {}
+    for name in (*sorted(further), AUTHORITY_CERTIFICATES, AUTHORITY_KEY):  # a new CA's key is saved first
+        with suppress(FileNotFoundError):
+            files[name] = (directory / name).read_text("latin-1")
+    return files
 
 
 def path_of(file: IO[bytes]) -> Path:

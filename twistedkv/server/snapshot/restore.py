@@ -23,7 +23,7 @@ from twistedkv.server.ids import new_history, owner_records
 from twistedkv.state.cluster.members import Membership
 from twistedkv.state.v2.clusternodes import create_nodes
 from twistedkv.state.v2.tree import V2Store
-from twistedkv.storage.backend import Backend, Batch
+from twistedkv.storage.backend import Backend, Batch, Bucket
 from twistedkv.storage.wal.base import WALLocation
 
 META_ORIGIN: Final = b"origin"
@@ -42,6 +42,31 @@ class Source(Protocol):
     def v2_store(self) -> V2Store: ...
 
     def batches(self, cluster: ClusterPart, marks: Mapping[bytes, bytes], bump_revision: int) -> Iterator[Batch]: ...
+
+
+class WithRecords:
+    """A :class:`Source` with changed records of ``Bucket.CLUSTER``. The value None deletes a record."""
+
+    def __init__(self, source: Source, changes: Mapping[bytes, bytes | None]) -> None:
+        self._source = source
+        self._changes = changes
+
+    @property
+    def size_bytes(self) -> int:
+        return self._source.size_bytes
+
+    def v2_store(self) -> V2Store:
+        return self._source.v2_store()
+
+    def batches(self, cluster: ClusterPart, marks: Mapping[bytes, bytes], bump_revision: int) -> Iterator[Batch]:
+        changed = {(Bucket.CLUSTER, key) for key in self._changes}
+        added = {(Bucket.CLUSTER, key): value for key, value in self._changes.items() if value is not None}
+        if added:
+            yield Batch(records=dict(added))
+        for batch in self._source.batches(cluster, marks, bump_revision):
+            for key in changed.intersection(batch.records):
+                del batch.records[key]
+            yield batch
 
 
 def begin_anew(founding: Founding, file: Source, bump_revision: int) -> tuple[Founding, ClusterPart]:

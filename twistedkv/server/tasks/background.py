@@ -16,6 +16,7 @@ from twistedkv.server.backup.automatic import AutoBackup
 from twistedkv.server.backup.changes import options_of
 from twistedkv.server.backup.place import Place
 from twistedkv.server.backup.shipping import Shipper
+from twistedkv.server.backup.trust import TrustBackup
 from twistedkv.server.lease.peerapi import LeaseSite
 from twistedkv.server.lease.primary import PrimaryLessor
 from twistedkv.server.member import Member
@@ -134,6 +135,7 @@ class DataTasks(NamedTuple):
     encryption: KeyChanger | None
     shipping: Shipper | None
     backup: AutoBackup | None
+    trust: TrustBackup | None
 
 
 def data_tasks(
@@ -141,15 +143,16 @@ def data_tasks(
 ) -> DataTasks:
     """Create the tasks for encryption and backups. Each gets its own thread, and its own connection to the place."""
     config = member.config
-    backup = shipping = encryption = None
+    backup = shipping = trust = encryption = None
     if config.backup_dir:
         backup = _auto_backup(member, new_place(config), new_worker("backup"))
         shipping = _shipper(member, new_place(config), new_worker("shipping"), check_snapshot=backup.check_changes)
+        trust = _trust_backup(member, new_place(config), new_worker("trust"))
     backend = member.state.database.backend
     if isinstance(backend, EncryptedBackend):
         on_changed = backup.key_changed if backup is not None else lambda key: None
         encryption = _key_changer(member, backend, new_worker("keys"), on_changed)
-    return DataTasks(encryption, shipping, backup)
+    return DataTasks(encryption, shipping, backup, trust)
 
 
 def _auto_backup(member: Member, place: Place, worker: StorageWorker) -> AutoBackup:
@@ -186,6 +189,17 @@ def _shipper(member: Member, place: Place, worker: StorageWorker, check_snapshot
         observe_batches=member.reactions.observe_batches,
         begin_series=partial(propose_level, state.applier, requests.proposer, random=random, new_series=True),
         check_snapshot=check_snapshot,
+    )
+
+
+def _trust_backup(member: Member, place: Place, worker: StorageWorker) -> TrustBackup:
+    return TrustBackup(
+        archive=Archive(place, member.state.database.keyring),
+        worker=worker,
+        directory=member.config.own_certificates_directory,
+        applier=member.state.applier,
+        cluster=member.cluster,
+        clock=member.reactor,
     )
 
 

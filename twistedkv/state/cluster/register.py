@@ -68,6 +68,10 @@ class Register:
         """What is known about all keys, in an order that differs between members."""
         return [each.issued for each in self._records.values() if each.HasField("issued")]
 
+    def records(self) -> dict[bytes, Record]:
+        """All records, by their keys. Later changes of the register do not show in them."""
+        return dict(self._records)
+
     def progress(self, member_id: int) -> Progress:
         """What a member has reported; empty if it has reported nothing."""
         return self._current(Record(progress=Progress(member=member_id))).progress
@@ -110,10 +114,10 @@ class Register:
 
     def _current(self, record: Record) -> Record:
         """The stored record about the same thing as ``record``; an empty one with version 0 if there is none."""
-        return self._records.get(_key_of(record)) or Record()
+        return self._records.get(key_of(record)) or Record()
 
     def _write(self, record: Record, write: Write) -> None:
-        key = _key_of(record)
+        key = key_of(record)
         self.changes += 1
         if record.is_deleted:
             self._records.pop(key, None)
@@ -133,7 +137,8 @@ def revocation(issued: Issued) -> Record:
     return record
 
 
-def _key_of(record: Record) -> bytes:
+def key_of(record: Record) -> bytes:
+    """The key of a record in ``Bucket.CLUSTER``."""
     if record.HasField("issued"):
         return PREFIX + b"key/" + record.issued.key.encode()
     if record.HasField("progress"):

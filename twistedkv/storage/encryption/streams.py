@@ -15,7 +15,8 @@ from typing import Final
 from twistedkv.storage.keyring import OVERHEAD_BYTES, Keyring, unseal
 
 MAGIC: Final = b"twistedkv encrypted 1\n"
-AUTHORITY_FILES: Final = ("ca.key", "ca.crt")  # in the order in which they are written
+AUTHORITY_CERTIFICATES: Final = "ca.crt"
+AUTHORITY_KEY: Final = "ca.key"
 
 _PART_BYTES: Final = 1 << 20
 _IDENTITY_BYTES: Final = 16

@@ -38,6 +38,14 @@ class RegisterTests(SynchronousTestCase):
         self.register.apply(other.range, self.write)
         self.assertEqual((self.register.issued("bb"), self.register.revoked), (Issued(key="bb"), {"aa"}))
 
+    def test_records(self) -> None:
+        """They have the keys under which they are stored, and do not follow later changes."""
+        self.change(Record(issued=SHOP))
+        records = self.register.records()
+        self.change(revocation(SHOP))
+        self.assertEqual(list(records.values()), [Record(version=1, issued=SHOP)])
+        self.assertLess(records.keys(), self.stored.keys())
+
     def test_reload_and_snapshot(self) -> None:
         """The stored records give the same register, with the same versions, which replaces an older one."""
         authority, progress, gone = Authority(stage=CLIENTS), Progress(member=1, keys=["cc"]), Issued(key="bb")

@@ -231,7 +231,10 @@ class Keeper(PeriodicTask, Collector):
             self._move(State.OUTDATED)
             return
         if keys is not Keys.COMPLETE:
-            raise refusal("no other member has sent the CA's key yet; if it is lost, run `tkv certs rotate-ca --force`")
+            raise refusal(
+                "no other member has sent the CA's key yet; if none has it, run `tkv certs adopt DIRECTORY`, or, if it "
+                "is lost, `tkv certs rotate-ca --force`"
+            )
 
         self._move(State.SHARING)
         await self._own.share(authority)

@@ -94,6 +94,7 @@ def issue_certificates(
     issuers = ensure_issuers(source, now)
     files = Certificates.at(make_home(directory))
     copy_authority(source, issuers[0], files.ca)
+    _copy_revoked(Path(authority) / "revoked", Path(directory) / "revoked")
     _issue_missing(files, issuers, hosts, now, LEAF_DAYS)
     return replace(files, ca=replace(files.ca, key=source.key))
 
@@ -182,6 +183,13 @@ def given_certificates(directory: str | Path, hosts: Sequence[str], *, now: date
                 f"{options}`, or put the CA's key beside it"
             )
     return files
+
+
+def _copy_revoked(source: Path, copy: Path) -> None:
+    """Let a new member refuse the keys that the member with the CA has refused."""
+    keys = {key for each in (source, copy) if each.exists() for key in each.read_bytes().split()}
+    if keys:
+        replace_file(copy, b"".join(key + b"\n" for key in sorted(keys)))
 
 
 def _issue_missing(

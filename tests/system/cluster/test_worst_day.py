@@ -1,0 +1,39 @@
+"""A member comes back from its backups and the key alone. tests/long has the whole drills."""
+
+from __future__ import annotations
+
+import shutil
+
+from tests.support.servers.cluster import until
+from tests.support.servers.drill import DrillCase, documented
+from tests.support.servers.processes import HANG_S
+from twistedkv.server.backup.archive import Archive, place_at
+
+
+class WorstDayTests(DrillCase):
+    def test_trust_does_not_go_back(self) -> None:
+        """The data is from before all clients, but the current CA, the revocations and invitations are back."""
+        _, restore, start, _ = documented("Restore on new machines")
+        first = self.machines[0]
+        self.serve(start, first)
+        first.wait_for("wrote a backup")
+        archive = Archive(place_at(self.place), None)
+        moment = archive.bases(archive.backups()[0].series)[0]
+        self.as_member("user add root --no-password")
+        for name in ("root", "thief"):
+            self.login(self.as_member(f"user invite {name}"), name)
+        self.replace_authority("root", "thief")
+        self.as_member("certs revoke thief")
+        until("the revocation is saved", (first.pki / "revoked").exists, HANG_S)
+        old = shutil.copytree(first.pki, self.directory / "old")
+        verify = f"tkv snapshot verify {self.place} --encryption-key-file=keys --index={moment.last}"
+        revoked = len((old / "revoked").read_text().split()) + 2  # with the keys of the server and the peer
+        until("the place has the trust", lambda: f"Revoked keys: {revoked}." in self.shell(verify, first), HANG_S)
+        self.destroy()
+
+        said = self.shell(f"{restore.strip()} --index={moment.last}", first)
+        self.serve(self.printed(said, "twistedkv"), first)
+        self.login(self.shell("tkv --profile=root user invite new"), "new")
+        self.shell("tkv --profile=new certs renew --force")
+        self.check_shut_out("thief")
+        self.assertEqual((self.is_peer(first.pki), self.is_peer(old)), (True, False))

@@ -1,0 +1,103 @@
+"""The task that keeps the CA and the revocations in the place of the backups."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from tests.support.encryption import NEW, OLD, keyring
+from tests.support.wires import WiredCase
+from tests.unit.server.backup.support import MemoryPlace, tasks_of
+from twistedkv.pb.certificates_pb2 import Issued
+from twistedkv.server.backup import trust
+from twistedkv.server.backup.archive import Archive
+from twistedkv.server.backup.trust import TrustCopy, TrustFile, read_trust, trust_files, write_trust
+from twistedkv.state.cluster.levels import CERTIFICATE_REGISTER, level_entry
+from twistedkv.state.cluster.register import revocation
+
+SERIES = "a" * 16
+SOON_S = 2 * trust.CHECK_S
+
+
+class TrustBackupTests(WiredCase):
+    def setUp(self) -> None:
+        super().setUp()
+        self.place = MemoryPlace()
+        self.cluster(1, backup_dir="unused")
+        self.alone = self.leader()
+        self.done(self.alone.propose(level_entry(CERTIFICATE_REGISTER, SERIES)))
+        self.task = tasks_of(self.alone, self.place).trust
+        self.archive = self.task.archive = Archive(self.place, keyring(OLD))
+        self.pki = self.task.directory = Path(self.mktemp())
+        self.pki.mkdir()
+        self.task.startService()
+        self.run_for(SOON_S)
+
+    def tearDown(self) -> None:
+        self.task.stopService()
+        super().tearDown()
+
+    def stored(self) -> TrustCopy:
+        """The content of the only file."""
+        (file,) = trust_files(self.archive, SERIES)
+        return read_trust(self.archive, file)
+
+    def revoke(self, key: str) -> None:
+        self.done(self.alone.propose(self.alone.member.state.applier.register.entry([revocation(Issued(key=key))])))
+
+    def revoked(self) -> set[str]:
+        return {each.issued.key for each in self.stored().records.values() if each.issued.is_revoked}
+
+    def test_changes_arrive_within_seconds(self) -> None:
+        """That is a new key of a CA, also before the register knows it, and a revocation."""
+        (self.pki / "ca.key").write_text("secret")
+        self.run_for(SOON_S)
+        self.assertEqual(self.stored().files, {"ca.key": "secret"})
+        self.revoke("thief")
+        self.run_for(SOON_S)
+        self.assertEqual(self.revoked(), {"thief"})
+
+    def test_nothing_is_written_without_a_change(self) -> None:
+        before = dict(self.place.objects)
+        self.done(self.alone.put(b"key", b"value"))
+        self.run_for(SOON_S)
+        self.assertEqual(self.place.objects, before)
+
+    def test_new_encryption_key(self) -> None:
+        """The new key alone opens the file."""
+        self.archive.keyring.adopt(keyring(NEW))
+        self.run_for(SOON_S)
+        self.archive = Archive(self.place, keyring(NEW))
+        self.assertEqual(self.revoked(), set())
+
+    def test_place_that_is_down(self) -> None:
+        """The change is written when the place is back."""
+        self.place.is_down = True
+        self.revoke("thief")
+        self.run_for(SOON_S)
+        self.place.is_down = False
+        self.run_for(trust.RETRY_S + SOON_S)
+        self.assertEqual(self.revoked(), {"thief"})
+
+    def test_file_that_was_deleted(self) -> None:
+        """It is written again."""
+        self.patch(trust, "LOOK_S", SOON_S)
+        self.place.objects.clear()
+        self.run_for(2 * SOON_S)
+        self.assertEqual(self.revoked(), set())
+
+    def test_stop(self) -> None:
+        """The last change is not lost."""
+        self.revoke("thief")
+        stopped = self.task.stopService()
+        self.run_for(trust.STOP_S)
+        self.successResultOf(stopped)
+        self.assertEqual(self.revoked(), {"thief"})
+
+    def test_files_of_removed_members(self) -> None:
+        """They are deleted, unless they are later."""
+        earlier, later = TrustFile(1, 0xDEAD, SERIES), TrustFile(10**6, 0xDEAD, SERIES)
+        for file in (earlier, later):
+            write_trust(self.archive, file, TrustCopy({}, {}))
+        self.revoke("thief")
+        self.run_for(SOON_S)
+        self.assertEqual([each for each in trust_files(self.archive, SERIES) if each.member == 0xDEAD], [later])

@@ -1,0 +1,441 @@
+"""Decides whom a restored member trusts. The data may go back in time, but the CA and the revocations never do.
+
+The sources are copies of the trust (:mod:`twistedkv.server.backup.trust`): the restored snapshot, the trust files of
+its series and of the clusters that were restored from it, and directories with certificates. The result has the latest
+CA of them all, each key of that CA, and every revocation.
+
+All members of a new cluster must begin with the same register. So if several are restored one by one, their register
+depends only on what is the same for all: neither on the files in a data directory, nor on later series, one of which
+may be their own.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+from datetime import datetime
+from enum import Enum, auto
+from pathlib import Path
+from typing import Final
+
+from cryptography import x509
+
+from twistedkv.app.pki.cluster.records import authorities_of, described, id_of
+from twistedkv.app.pki.cluster.rotation import signer_of
+from twistedkv.app.pki.files.authority import find_authority, issuers_among
+from twistedkv.app.pki.files.directory import CertificateFileError, parse_keys
+from twistedkv.app.pki.files.signing import Issuer, subject_of
+from twistedkv.config.options import Config
+from twistedkv.pb.certificates_pb2 import STEADY, TRUSTING, Authority, Issued, Record
+from twistedkv.protocols.tls.certificates import common_name
+from twistedkv.protocols.tls.issued import (
+    CA_NAME,
+    DER,
+    INVITED,
+    PEM,
+    is_our_authority,
+    key_pem,
+    new_key,
+    with_authorities,
+)
+from twistedkv.server.backup.trust import MEMBER_CERTIFICATES, REVOKED, TrustCopy, pki_files
+from twistedkv.state.apply import FEATURE_LEVEL
+from twistedkv.state.auth.store import ROOT
+from twistedkv.state.cluster.levels import check_known
+from twistedkv.state.cluster.register import key_of, revocation
+from twistedkv.storage.encryption.streams import AUTHORITY_CERTIFICATES, AUTHORITY_KEY
+
+ROOT_DAYS: Final = 7  # of the administrator's certificate, which nobody renews
+
+_OF_MEMBERS: Final = (Issued.SERVER, Issued.PEER)  # a member's client.crt stays valid, because clients may use it
+
+
+class Outcome(Enum):
+    """What has become of the CA."""
+
+    RESTORED = auto()  # the member has the CA and its key
+    UNCHECKED = auto()  # the member has a CA and its key, but the backup does not name that CA
+    WITHOUT_KEY = auto()  # the data directory has certificates from the CA, but nobody has supplied its key
+    OTHER = auto()  # the data directory keeps another CA
+    MISSING = auto()  # the cluster had a CA, but nobody has supplied it
+    UNKNOWN = auto()  # the backup says nothing about a CA
+
+
+@dataclass(slots=True)
+class Sources:
+    """The copies of the trust in a backup."""
+
+    snapshot: TrustCopy  # of the state that is restored
+    later: list[TrustCopy] = field(default_factory=list)  # the latest of its series; none for a single file
+    other_series: dict[str, list[TrustCopy]] = field(default_factory=dict)  # in the same place, of any cluster
+    warnings: list[str] = field(default_factory=list)
+
+
+@dataclass(slots=True, repr=False)
+class RestoredTrust:
+    """What a restore has to write, and to tell."""
+
+    outcome: Outcome = Outcome.UNKNOWN
+    authorities: Sequence[x509.Certificate] = ()  # the cluster's current CAs, the old one first
+    revoked_count: int = 0
+    records: dict[bytes, bytes | None] = field(default_factory=dict)  # changes of Bucket.CLUSTER; None deletes
+    files: dict[str, bytes | None] = field(default_factory=dict)  # changes of pki, in their order; None deletes
+    warnings: list[str] = field(default_factory=list)
+
+    @property
+    def digest(self) -> str:
+        """Tells different :attr:`records` apart; empty if there are none."""
+        return hashlib.sha256(repr(sorted(self.records.items())).encode()).hexdigest() if self.records else ""
+
+    @property
+    def has_root(self) -> bool:
+        """Whether :attr:`files` has a certificate for the user root."""
+        return f"{ROOT}.crt" in self.files
+
+
+@dataclass(frozen=True, slots=True)
+class _Current:
+    """The CAs that some copies of the trust agree on."""
+
+    authorities: Sequence[x509.Certificate] = ()  # the old one first
+    record: Record | None = None  # of the register, if that is about these CAs
+
+    def replaces(self, other: _Current) -> bool:
+        """Whether this would be a later step in the replacement of ``other``, if both are of one cluster."""
+        is_first = not self.authorities or common_name(self.authorities[-1]) == CA_NAME
+        return not is_first and is_our_authority(self.authorities[-1]) and self._step() > other._step()
+
+    def overlaps(self, other: _Current) -> bool:
+        return any(each in other.authorities for each in self.authorities)
+
+    def _step(self) -> tuple[float, int, int]:
+        """The dates of a cluster's CAs rise even if its clock is set back."""
+        if not self.authorities:
+            return 0, 0, 0
+        stage = self.record.authority.stage if self.record else STEADY
+        return self.authorities[-1].not_valid_before_utc.timestamp(), -len(self.authorities), stage
+
+
+def plan_trust(config: Config, sources: Sources, ca: Path | None, *, has_users: bool, now: datetime) -> RestoredTrust:
+    """Decide on the register and the ``pki`` directory of a restored member. Writes nothing.
+
+    Args:
+        ca: a directory with the CA and its key, such as the ``pki`` of an old member.
+        has_users: whether authentication is enabled in the restored data.
+
+    Raises:
+        CertificateFileError: a directory has the wrong CA, or a CA cannot be used.
+        OSError: a directory cannot be read.
+    """
+    planner = _Planner(sources, is_alone=not config.has_others)
+    planner.add_successors()
+    if ca is not None:
+        planner.add_given(ca)
+    planner.add_own(config.own_certificates_directory)
+    return planner.finish(has_users=has_users, now=now)
+
+
+def names_of(authorities: Iterable[x509.Certificate]) -> str:
+    """What messages call CAs. The first CAs of all clusters have the same name."""
+    return " and ".join(f'"{common_name(each)}" (key {id_of(each)[:8]})' for each in authorities)
+
+
+class _Planner:
+    """Collects the copies that count, and then merges them. Call its methods once each, in their order."""
+
+    def __init__(self, sources: Sources, *, is_alone: bool) -> None:
+        self._sources = sources
+        self._is_alone = is_alone
+        self._copies = [sources.snapshot, *sources.later]
+        self._current = _current_in(self._copies)
+        self._in_backup = self._current  # before directories are considered
+        self._own = TrustCopy({}, {})  # the data directory's
+        self._has_other_authority = False  # in the data directory
+        self._warnings = list(sources.warnings)
+
+    def add_successors(self) -> None:
+        """Add the other series that know a member of this one: the same cluster, or one that was restored from it."""
+        remaining = dict(self._sources.other_series)
+        while True:
+            member_keys = {each.key for each in _of_members(self._copies)}
+            related = [series for series, copies in remaining.items() if member_keys & _known_keys(copies)]
+            if not related:
+                return
+            for series in sorted(related):
+                self._add_series(series, remaining.pop(series))
+
+    def _add_series(self, series: str, copies: Sequence[TrustCopy]) -> None:
+        current = _current_in(copies)
+        has_replaced = current.replaces(self._current)
+        if not self._is_alone:
+            of_members = {each.key for each in _of_members(self._copies)}
+            if has_replaced or _revoked_keys(copies) - _revoked_keys(self._copies) - of_members:
+                self._warnings.append(
+                    f"the series {series} has later revocations or a later CA, which this member lacks; to get them, "
+                    "restore a single member, and invite the others"
+                )
+            return
+        self._copies += copies
+        if has_replaced:
+            self._current = self._in_backup = current
+            self._warnings.append(
+                f"the CA is that of the series {series}, which has continued this one and replaced its CA; if that "
+                f"was only a trial, move the folder changes/{series} away, and restore again"
+            )
+
+    def add_given(self, directory: Path) -> None:
+        """Add the directory of ``--ca``."""
+        pair = find_authority(directory)
+        if not (pair.certificate.exists() and pair.key.exists()):
+            raise CertificateFileError(f"--ca needs a directory with ca.crt and ca.key, and {directory} lacks one")
+        files = pki_files(directory)
+        files[AUTHORITY_CERTIFICATES] = pair.certificate.read_text("latin-1")
+        files[AUTHORITY_KEY] = pair.key.read_text("latin-1")
+        copy = TrustCopy({}, files)
+        if not self._is_alone:  # each member may be given the directory of another old member
+            copy = _without_member(copy)
+        given = _current_in([copy])
+        if not _issuers(given.authorities, [copy]):
+            raise CertificateFileError(f"{pair.key} is not the key of {pair.certificate}")
+        if not self._fits(given):
+            raise CertificateFileError(
+                f"{directory} has the CA {names_of(given.authorities)}, but the cluster's current CA is "
+                f"{names_of(self._current.authorities)}; use a copy of pki that has this one, or leave out --ca"
+            )
+        self._add_directory(copy)
+
+    def add_own(self, directory: Path) -> None:
+        """Consider the certificates that the data directory has already."""
+        self._own = TrustCopy({}, pki_files(directory))
+        own = _current_in([self._own])
+        if not own.authorities:
+            return
+        can_share = self._is_alone or not own.replaces(self._current)
+        if not (self._fits(own) and can_share) and self._issuers():
+            raise CertificateFileError(
+                f"{directory} has the CA {names_of(own.authorities)}, but the backup has "
+                f"{names_of(self._current.authorities)}; move that directory away, or name it with --ca if it is later"
+            )
+        if not self._fits(own):
+            self._has_other_authority = True
+        elif self._is_alone:
+            self._add_directory(_without_member(self._own))  # its keys stay, unless they are those of an old member
+
+    def _fits(self, found: _Current) -> bool:
+        """Whether a directory can have the cluster's CA. A single file does not know of later CAs."""
+        if not self._current.authorities or found.overlaps(self._current):
+            return True
+        return not self._sources.later and found.replaces(self._current)
+
+    def _add_directory(self, copy: TrustCopy) -> None:
+        found = _current_in([copy])
+        self._copies.append(copy)
+        if not self._current.authorities or found.replaces(self._current):
+            self._current = _Current(found.authorities, _record_for(found.authorities, self._current.record))
+
+    def finish(self, *, has_users: bool, now: datetime) -> RestoredTrust:
+        """The result."""
+        issuers = self._issuers()
+        # Without the CA's key, the operator may yet bring the files of the old members.
+        records = self._merged_records(retires_members=bool(issuers))
+        revoked = {each.issued.key for each in records.values() if each.issued.is_revoked}
+        result = RestoredTrust(
+            outcome=self._outcome(),
+            authorities=self._current.authorities,
+            revoked_count=len(revoked),
+            records=self._changes(records),
+            warnings=self._warnings,
+        )
+        if issuers:
+            self._check(issuers, now)
+            result.files = self._files(issuers, revoked, self._root_files(issuers, now) if has_users else {})
+        return result
+
+    def _issuers(self) -> list[Issuer]:
+        return _issuers(self._current.authorities, self._copies)
+
+    def _outcome(self) -> Outcome:
+        own = _current_in([self._own]).authorities
+        if self._has_other_authority:
+            return Outcome.OTHER
+        if self._issuers() or _issuers(own, [self._own]):
+            return Outcome.RESTORED if self._current.overlaps(self._in_backup) else Outcome.UNCHECKED
+        if own:
+            return Outcome.WITHOUT_KEY
+        return Outcome.MISSING if self._current.authorities else Outcome.UNKNOWN
+
+    def _check(self, issuers: Sequence[Issuer], now: datetime) -> None:
+        if all(each.certificate.not_valid_after_utc <= now for each in issuers):
+            raise CertificateFileError(
+                f"the CA {names_of(self._current.authorities)} has expired by {now:%Y-%m-%d}; check the clock"
+            )
+        lost = [each for each in self._current.authorities if all(each != it.certificate for it in issuers)]
+        if lost and self._current.record is not None:
+            self._warnings.append(
+                f"the CA was being replaced, and the key of {names_of(lost)} is missing; clients with certificates "
+                "from it need new invitations, unless you restore again with --ca and a later copy of pki"
+            )
+
+    # --- the register --------------------------------------------------------------------------------
+
+    def _merged_records(self, *, retires_members: bool) -> dict[bytes, Record]:
+        records: dict[bytes, Record] = {}
+        for copy in self._copies:
+            for key, record in copy.records.items():
+                if record.HasField("authority") or record.HasField("progress"):
+                    continue
+                if key not in records or _rank(record) > _rank(records[key]):
+                    records[key] = record
+        for key, record in self._sources.snapshot.records.items():
+            if record.HasField("authority") or (record.HasField("progress") and not retires_members):
+                records[key] = record
+        if self._current.record is not None:
+            records[key_of(self._current.record)] = self._current.record
+
+        to_revoke = _of_members(self._copies) if retires_members else []
+        to_revoke += [Issued(key=each) for each in sorted(_revoked_keys(self._copies))]
+        for issued in to_revoke:
+            key = key_of(Record(issued=issued))
+            known = records.get(key, Record(issued=issued))
+            if not known.issued.is_revoked:
+                records[key] = revocation(known.issued)
+                records[key].version = known.version + 1
+        return records
+
+    def _changes(self, records: Mapping[bytes, Record]) -> dict[bytes, bytes | None]:
+        snapshot = self._sources.snapshot
+        changes: dict[bytes, bytes | None] = dict.fromkeys(snapshot.records.keys() - records.keys())
+        for key, record in records.items():
+            if record != snapshot.records.get(key):
+                changes[key] = record.SerializeToString(deterministic=True)
+        level = max(each.feature_level for each in self._copies)
+        if self._current.record is not None and level > snapshot.feature_level:  # or the register could not change
+            changes[FEATURE_LEVEL] = b"%d" % check_known(level)
+        return changes
+
+    # --- the files -----------------------------------------------------------------------------------
+
+    def _files(
+        self, issuers: Sequence[Issuer], revoked: Collection[str], of_root: Mapping[str, bytes]
+    ) -> dict[str, bytes | None]:
+        files: dict[str, bytes | None] = dict(of_root)
+        for issued, name in _member_certificates(self._own):
+            if issued.key in revoked:  # the member creates another key, and a certificate for the same hosts
+                files[str(Path(name).with_suffix(".key"))] = None
+        all_revoked = {*revoked, *_revoked_keys([self._own])}
+        if all_revoked:
+            files[REVOKED] = "".join(f"{each}\n" for each in sorted(all_revoked)).encode("latin-1")
+
+        files |= self._public_files()
+        files[AUTHORITY_KEY] = b"".join(key_pem(each.key) for each in issuers)
+        files[AUTHORITY_CERTIFICATES] = files.pop(AUTHORITY_CERTIFICATES)  # last, because it completes the CA
+        return files
+
+    def _public_files(self) -> dict[str, bytes]:
+        """The CA's certificates, from the last copy that has the current CA. Its ca.crt may also list foreign CAs."""
+        for copy in reversed(self._copies):
+            found = _current_in([TrustCopy({}, copy.files)])
+            if found.overlaps(self._current):
+                texts = _without_member(copy).files
+                names = [name for name in texts if name.endswith(".crt") and name == Path(name).name]
+                files = {name: texts[name].encode("latin-1") for name in names}
+                if found.authorities != self._current.authorities:
+                    files[AUTHORITY_CERTIFICATES] = with_authorities(
+                        files[AUTHORITY_CERTIFICATES], self._current.authorities
+                    )
+                return files
+        return {AUTHORITY_CERTIFICATES: with_authorities(b"", self._current.authorities)}
+
+    def _root_files(self, issuers: Sequence[Issuer], now: datetime) -> dict[str, bytes]:
+        """A certificate for the user root, whose password and files may be lost with the old machines."""
+        stage = self._current.record.authority.stage if self._current.record else STEADY
+        signer = signer_of(self._current.authorities, stage, for_client=True)
+        issuer = next((each for each in issuers if each.certificate == signer), issuers[0])
+        key = new_key()
+        certificate = issuer.issue(subject_of(ROOT, INVITED), key.public_key(), now, ROOT_DAYS)
+        return {f"{ROOT}.key": key_pem(key), f"{ROOT}.crt": certificate.public_bytes(PEM)}
+
+
+def _current_in(copies: Sequence[TrustCopy]) -> _Current:
+    """The latest CAs in copies of one series, which are in the order of their age.
+
+    Raises:
+        CertificateFileError: a certificate is damaged.
+    """
+    records = [record for copy in copies for record in copy.records.values() if record.HasField("authority")]
+    with_files = [each for each in copies if AUTHORITY_CERTIFICATES in each.files]
+    try:
+        listed = []
+        if with_files:
+            listed = x509.load_pem_x509_certificates(with_files[-1].files[AUTHORITY_CERTIFICATES].encode("latin-1"))
+        in_files = _Current([each for each in listed if is_our_authority(each)] or listed)
+        if not records:
+            return in_files
+        record = max(records, key=lambda each: each.version)
+        registered = _Current(authorities_of(record.authority), record)
+    except ValueError as error:
+        raise CertificateFileError(f"the certificate of a CA cannot be used: {error}") from error
+    if not listed or registered.overlaps(in_files):
+        return registered
+    # Either the files are from before a replacement, or the cluster has had a new CA since an earlier restore.
+    are_files_newer = in_files.authorities[-1].not_valid_before_utc > registered.authorities[-1].not_valid_before_utc
+    return in_files if are_files_newer else registered
+
+
+def _record_for(authorities: Sequence[x509.Certificate], before: Record | None) -> Record | None:
+    """The record that follows ``before`` if a directory has a later step of the CA's replacement."""
+    if before is None:
+        return None
+    authority = Authority(
+        certificates=[each.public_bytes(DER) for each in authorities],
+        stage=TRUSTING if len(authorities) > 1 else STEADY,
+        since=int(authorities[-1].not_valid_before_utc.timestamp()),
+    )
+    return Record(version=before.version + 1, authority=authority)
+
+
+def _issuers(authorities: Sequence[x509.Certificate], copies: Iterable[TrustCopy]) -> list[Issuer]:
+    """Those of the CAs whose key is in one of the copies."""
+    keys = []
+    for copy in copies:
+        if AUTHORITY_KEY in copy.files:
+            with suppress(ValueError):  # the caller reports that the key is missing
+                keys += parse_keys(copy.files[AUTHORITY_KEY].encode("latin-1"), Path(AUTHORITY_KEY))
+    return issuers_among(authorities, keys)
+
+
+def _without_member(directory: TrustCopy) -> TrustCopy:
+    return TrustCopy({}, {name: text for name, text in directory.files.items() if name not in MEMBER_CERTIFICATES})
+
+
+def _rank(record: Record) -> tuple[bool, int]:
+    """Of two records about one key, the one with the higher rank is kept."""
+    return record.issued.is_revoked, record.version
+
+
+def _all_issued(copies: Iterable[TrustCopy]) -> list[Issued]:
+    return [record.issued for copy in copies for record in copy.records.values() if record.HasField("issued")]
+
+
+def _member_certificates(copy: TrustCopy) -> Iterator[tuple[Issued, str]]:
+    """The certificates of server and peer among the files, each with the name of its file."""
+    for name in MEMBER_CERTIFICATES:
+        with suppress(KeyError, ValueError):  # a member replaces a damaged one
+            yield described(x509.load_pem_x509_certificate(copy.files[name].encode("latin-1"))), name
+
+
+def _of_members(copies: Sequence[TrustCopy]) -> list[Issued]:
+    """The certificates of servers and peers. A cluster without a register has them only in its files."""
+    recorded = [each for each in _all_issued(copies) if each.use in _OF_MEMBERS]
+    return recorded + [issued for copy in copies for issued, _ in _member_certificates(copy)]
+
+
+def _revoked_keys(copies: Sequence[TrustCopy]) -> set[str]:
+    in_files = {key for copy in copies for key in copy.files.get(REVOKED, "").split()}
+    return in_files | {each.key for each in _all_issued(copies) if each.is_revoked}
+
+
+def _known_keys(copies: Sequence[TrustCopy]) -> set[str]:
+    return {each.key for each in _of_members(copies)} | _revoked_keys(copies)

@@ -1,0 +1,238 @@
+"""Keeps a current copy of whom the cluster trusts beside the backups: its CAs, their keys, and the revoked keys.
+
+A snapshot has the trust of its own moment, but a restore of any moment needs the latest. So each member writes a
+*trust file* within seconds of a change, and deletes its earlier ones. Its name in the folder of the series is
+``trust-INDEX-MEMBER``, and it has a line with a SHA-256, and then JSON. The CA's key is only in the head of an
+encrypted file, as in a snapshot. :mod:`twistedkv.app.pki.restoring` decides what a restore makes of it.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import re
+from base64 import b64decode, b64encode
+from collections.abc import Collection, Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from google.protobuf.message import DecodeError
+from twisted.internet.defer import Deferred
+from twisted.internet.interfaces import IReactorTime
+from twisted.logger import Logger
+
+from twistedkv.pb.certificates_pb2 import Record
+from twistedkv.server.backup.archive import Archive, authority_files
+from twistedkv.server.backup.names import folder_of
+from twistedkv.server.backup.place import BackupError, explained
+from twistedkv.server.etcdfiles.database import EtcdFile, SnapshotDamagedError
+from twistedkv.server.parts import Cluster
+from twistedkv.server.persistence.worker import StorageWorker
+from twistedkv.state.apply import FEATURE_LEVEL, Applier
+from twistedkv.state.cluster.levels import FIRST_LEVEL
+from twistedkv.state.cluster.register import Register
+from twistedkv.storage.encryption.streams import AUTHORITY_KEY
+from twistedkv.waiting.periodic import PeriodicTask
+
+CHECK_S: Final = 1.0
+RETRY_S: Final = 2.0
+LOOK_S: Final = 600.0  # between two checks that the file is still there; a rule of the bucket may delete old objects
+STOP_S: Final = 2.0  # for the last file
+
+REVOKED: Final = "revoked"
+MEMBER_CERTIFICATES: Final = ("server.crt", "peer.crt")
+
+_FORMAT: Final = 1
+_PREFIX: Final = "trust-"
+_NAME: Final = re.compile(rf"{_PREFIX}(?P<index>\d+)-(?P<member>[0-9a-f]{{1,16}})")
+
+_log = Logger()
+
+
+@dataclass(frozen=True, slots=True, repr=False)
+class TrustCopy:
+    """What one member, snapshot or directory knows about whom a cluster trusts."""
+
+    records: Mapping[bytes, Record]  # of the register, by their keys in the database
+    files: Mapping[str, str]  # some of those that pki_files() returns
+    feature_level: int = FIRST_LEVEL
+
+    @classmethod
+    def in_snapshot(cls, file: EtcdFile, authority: Mapping[str, str]) -> TrustCopy:
+        """The trust at the moment of a snapshot. ``authority`` has the files in the head of an encrypted one."""
+        stored = dict(file.items("cluster"))
+        try:
+            level = int(stored.get(FEATURE_LEVEL, FIRST_LEVEL))
+            return cls(Register(stored).records(), authority, level)
+        except (DecodeError, ValueError) as error:
+            raise SnapshotDamagedError(f"bucket cluster is damaged: {error}") from error
+
+
+class TrustFile(NamedTuple):
+    """The name of a trust file. Those of a series sort by their position in the log."""
+
+    last: int  # index of the last applied entry
+    member: int  # the ID of its writer
+    series: str
+
+    @property
+    def name(self) -> str:
+        """The name in the place."""
+        return f"{folder_of(self.series)}{_PREFIX}{self.last}-{self.member:x}"
+
+
+def pki_files(directory: Path) -> dict[str, str]:
+    """The files of the CA in a directory, the revoked keys, and the member's certificates, as far as they exist.
+
+    Raises:
+        OSError: one cannot be read.
+    """
+    files = authority_files(directory)
+    for name in (REVOKED, *MEMBER_CERTIFICATES):
+        with suppress(FileNotFoundError):
+            files[name] = (directory / name).read_text("latin-1")
+    return files
+
+
+def trust_files(archive: Archive, series: str) -> list[TrustFile]:
+    """The trust files of a series, oldest first. Earlier releases have written none."""
+    matches = map(_NAME.fullmatch, archive.place.names(folder_of(series), after=_PREFIX))
+    return sorted(TrustFile(int(each["index"]), int(each["member"], 16), series) for each in matches if each)
+
+
+def write_trust(archive: Archive, file: TrustFile, copy: TrustCopy) -> None:
+    """Store a trust file. Without encryption, the CA's key is left out."""
+    records = {key.decode(): b64encode(record.SerializeToString()).decode() for key, record in copy.records.items()}
+    public = dict(copy.files)
+    secret = {AUTHORITY_KEY: public.pop(AUTHORITY_KEY)} if AUTHORITY_KEY in public else {}
+    content = {"format": _FORMAT, "name": file.name, "level": copy.feature_level, "records": records, "files": public}
+    text = json.dumps(content).encode()
+    archive.write(file.name, [_checksum(text), b"\n", text], authority=secret)
+
+
+def read_trust(archive: Archive, file: TrustFile) -> TrustCopy:
+    """Undo :func:`write_trust`.
+
+    Raises:
+        BackupError: the file cannot be read, or is damaged.
+    """
+    path = f"{archive.place}/{file.name}"
+    secret: dict[str, str] = {}
+    checksum, _, text = b"".join(archive.read(file.name, secret)).partition(b"\n")
+    try:
+        if checksum != _checksum(text):
+            raise ValueError("it does not match its checksum")
+        content = json.loads(text)
+        if content["format"] != _FORMAT:
+            raise BackupError(f"{path} was written by a later release of twistedkv; use that one")
+        if content["name"] != file.name:
+            raise ValueError("its content does not fit its name")
+        records = {key.encode(): Record.FromString(b64decode(value)) for key, value in content["records"].items()}
+        return TrustCopy(records, content["files"] | secret, int(content["level"]))
+    except (ValueError, KeyError, TypeError, DecodeError) as error:
+        raise BackupError(f"{path} is damaged: {error}") from error
+
+
+def _checksum(text: bytes) -> bytes:
+    return hashlib.sha256(text).hexdigest().encode()
+
+
+@dataclass(frozen=True, slots=True, repr=False)
+class _Situation:
+    """What a trust file depends on. While it stays the same, no other file is needed."""
+
+    series: str
+    register_changes: int
+    encryption_key: str | None  # its ID
+    files: Mapping[str, str]
+
+
+@dataclass(kw_only=True, eq=False)
+class TrustBackup(PeriodicTask):
+    """Writes a member's trust files.
+
+    Args:
+        worker: a thread for this task only, which the task starts and stops. It may hang.
+        directory: the member's ``pki``, which need not exist.
+    """
+
+    archive: Archive
+    worker: StorageWorker
+    directory: Path
+    applier: Applier
+    cluster: Cluster
+    clock: IReactorTime
+
+    expected_errors = (BackupError,)
+
+    def __post_init__(self) -> None:
+        super().__init__(self.clock, CHECK_S)
+        self._written: TrustFile | None = None
+        self._written_in: _Situation | None = None
+        self._seen_s = 0.0  # when the place last had that file
+
+    def startService(self) -> None:
+        """Start the task, and write the first file now."""
+        self.worker.start()
+        super().startService()
+        self.check_now()
+
+    def stopService(self) -> Deferred[None] | None:
+        """Write the last change, unless the place is slow. Does not wait for the thread, which may hang."""
+        if not self.running:
+            return None
+        return self.stop_with_last_check(STOP_S).addCallback(lambda _: self.worker.stop())
+
+    async def check(self) -> None:
+        """Write a file if something has changed, or if the last one is gone."""
+        if not self.applier.series:
+            return
+        files = await self.worker.run(self._read_files)
+        keyring = self.archive.keyring
+        situation = _Situation(
+            series=self.applier.series,
+            register_changes=self.applier.register.changes,
+            encryption_key=keyring.current if keyring else None,
+            files=files,
+        )
+        if situation != self._written_in or await self._is_gone():
+            await self._write(situation)
+
+    def failed(self, error: BaseException) -> None:
+        self.delay_checks(RETRY_S)
+
+    def report(self, error: BaseException) -> None:
+        _log.error("cannot back up the CA and the revocations, will retry: {error}", error=error)
+
+    async def _is_gone(self) -> bool:
+        if self._written is None or self.clock.seconds() < self._seen_s + LOOK_S:
+            return False
+        if await self.worker.run(self.archive.place.size, self._written.name) is None:
+            return True
+        self._seen_s = self.clock.seconds()
+        return False
+
+    async def _write(self, situation: _Situation) -> None:
+        applier = self.applier
+        file = TrustFile(applier.applied_index, self.cluster.member_id, situation.series)
+        copy = TrustCopy(applier.register.records(), situation.files, applier.feature_level)
+        await self.worker.run(write_trust, self.archive, file, copy)
+        others = self.cluster.membership.members.keys() - {file.member}
+        await self.worker.run(self._delete_earlier, file, others)
+        self._written = file
+        self._written_in = situation
+        self._seen_s = self.clock.seconds()
+
+    # --- on the task's thread ----------------------------------------------------------------------------
+
+    def _read_files(self) -> dict[str, str]:
+        with explained(self.directory):
+            return pki_files(self.directory)
+
+    def _delete_earlier(self, file: TrustFile, other_members: Collection[int]) -> None:
+        """Delete the earlier files of this member and of removed ones. Another member may have a key that we lack."""
+        for each in trust_files(self.archive, file.series):
+            if each.last < file.last and each.member not in other_members:
+                self.archive.place.delete(each.name)
