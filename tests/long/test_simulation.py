@@ -143,6 +143,10 @@ class LackingSafeguardTests(SynchronousTestCase):
         """If a browser ends the check of connections, a revoked client stays."""
         self.assert_noticed("revocation-beside-browsers", "is revoked")
 
+    def test_backup_of_trust(self) -> None:
+        """With only snapshots and changes, a restore of an earlier moment goes back to an earlier trust."""
+        self.assert_noticed("backup-of-trust", "the backups lack")
+
     def test_handover(self) -> None:
         """A leader that is stuck holds up the cluster."""
         self.assert_noticed("handover", "no progress|does not expire")

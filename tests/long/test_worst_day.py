@@ -32,10 +32,10 @@ class WorstDayTests(DrillCase):
         self.acknowledged_s: list[float] = []  # of each value of the counter
         require("faketime", package="faketime")
         self.set_clock(0)
-        self.variables = {
+        self.member_variables = {
             "LD_PRELOAD": str(next(Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"))),
             "FAKETIME_TIMESTAMP_FILE": str(self.directory / "clock"),
-            "FAKETIME_NO_CACHE": "1",
+            "FAKETIME_CACHE_DURATION": "1",
             "FAKETIME_DONT_FAKE_MONOTONIC": "1",
             "NO_FAKE_STAT": "1",  # or files would never get older
         }
@@ -111,7 +111,13 @@ class WorstDayTests(DrillCase):
 
     def join(self, invitation: str, machine: Machine, options: str) -> None:
         own = f"--address={machine.address} --backup-dir={PLACE} {options}"
-        self.serve(f"twistedkv --join {invitation.split()[-1]} {own}", machine)
+        command = f"twistedkv --join {invitation.split()[-1]} {own}"
+        try:
+            self.serve(command, machine)
+        except AssertionError:
+            if "no reply" not in machine.log:
+                raise
+            self.serve(command, machine)  # on a busy machine; the same line finishes the join
 
     def live(self, active: list[Machine], *, is_encrypted: bool) -> None:
         """Go through revocations, a new key, a new CA and steps of the clock, and be destroyed."""
@@ -167,6 +173,7 @@ class WorstDayTests(DrillCase):
         self.assertEqual((self.is_peer(self.first.pki), self.is_peer(self.directory / "second-ca")), (True, False))
         until("there is a new backup", lambda: any("wrote a backup" in each.log for each in machines), HANG_S)
 
+        self.command_variables = self.member_variables
         for day in (300, 400):  # the first certificates have expired by the second day
             self.set_clock(day * _DAY_S)
             later = datetime.now(UTC) + timedelta(days=day + 100)

@@ -8,13 +8,16 @@ from errno import ENOSPC
 
 from tests.support.clirunner import CliRunner, Result
 from tests.support.etcdfiles import buckets, saved
+from tests.support.pki import ensure_certificates, real_now
 from tests.support.servers.postgresql import new_schema
 from tests.support.storagecommands import StorageCase
 from tests.support.walcase import entries
 from twistedkv.app.data.urls import recorded_storage
+from twistedkv.app.pki.files.shared import shared_authority
 from twistedkv.cli.main import main
 from twistedkv.pb.etcdserver_pb2 import Metadata
 from twistedkv.raft.messages import HardState
+from twistedkv.server.snapshot import restore as restoring
 from twistedkv.storage.postgresql.log import PostgreSQLWithLog
 from twistedkv.storage.sql.log import session as walsession
 from twistedkv.storage.sql.log.table import WALDatabase
@@ -136,3 +139,21 @@ class RestoreTests(StorageCase):
         self.assertEqual(recovered.snapshot.conf_state.voters, (Metadata.FromString(recovered.metadata).NodeID,))
         self.assertIn("already has", str(self.restore("other", *storage, "--initial-cluster-token", "other").exception))
         self.assertFalse((self.directory / "other").exists())
+
+    def test_authority_in_the_database(self) -> None:
+        """A standby that starts first gets the restored CA. After an error, the database does not keep its key."""
+        url = new_schema()
+        storage = ("--storage", url.render_as_string(hide_password=False))
+        first, second = (ensure_certificates(self.directory / name).ca for name in ("first", "second"))
+
+        def fail(*arguments: object) -> None:
+            raise OSError(ENOSPC, "No space left on device")
+
+        patch = self.patch(restoring, "create_wal", fail)
+        self.assertIn("No space", str(self.restore("failed", *storage, f"--ca={first.key.parent}").exception))
+        patch.restore()
+        result = self.restore("data", *storage, f"--ca={second.key.parent}")
+        self.assertEqual(result.exit_code, 0, result.exception)
+        standby = self.directory / "standby"
+        with shared_authority(PostgreSQLWithLog(url), standby, None, now=real_now()):
+            self.assertEqual((standby / "ca.key").read_bytes(), second.key.read_bytes())

@@ -90,7 +90,8 @@ class DrillCase(ServerCase):
         super().setUp()
         self.network = _free_network()
         self.place = str(self.directory / "backups")
-        self.variables: dict[str, str] = {}
+        self.member_variables: dict[str, str] = {}
+        self.command_variables: dict[str, str] = {}
         self.home = self.directory / "home"
         self.home.mkdir()
         os.mkdir(self.place)
@@ -114,7 +115,7 @@ class DrillCase(ServerCase):
         return subprocess.run(
             self._words(command),
             cwd=machine.directory if machine else self.home,
-            env=self._environment(machine),
+            env=self._environment(machine) | self.command_variables,
             stdin=subprocess.DEVNULL,
             capture_output=True,
             text=True,
@@ -130,11 +131,12 @@ class DrillCase(ServerCase):
 
     def spawn(self, command: str, machine: Machine, log: str = "log") -> subprocess.Popen[bytes]:
         """Start a command that goes on."""
+        variables = self.member_variables if command.startswith("twistedkv") else self.command_variables
         with (machine.directory / log).open("wb") as output:
             process = subprocess.Popen(
                 self._words(command),
                 cwd=machine.directory,
-                env=self._environment(machine),
+                env=self._environment(machine) | variables,
                 stdin=subprocess.DEVNULL,
                 stdout=output,
                 stderr=output,
@@ -159,7 +161,7 @@ class DrillCase(ServerCase):
             "TWISTEDKV_ELECTION_TIMEOUT": "3000",  # or a busy machine has an election, which fails writes
         }
         of_bucket = {name: text for name, text in os.environ.items() if name.startswith("AWS_")}
-        return environment_at(machine.directory if machine else self.home, None) | patience | of_bucket | self.variables
+        return environment_at(machine.directory if machine else self.home, None) | patience | of_bucket
 
     # --- before the worst day ------------------------------------------------------------------------
 

@@ -2,9 +2,14 @@
 
 from __future__ import annotations
 
-from tests.support.clients.twistedkvctl import CommandCase
+import signal
+import socket
+import subprocess
+import sys
+
+from tests.support.clients.twistedkvctl import CommandCase, environment_at
 from tests.support.commands.operations import SnapshotScenarios
-from tests.support.servers.processes import TwistedkvProcess
+from tests.support.servers.processes import HANG_S, TwistedkvProcess
 
 
 class SnapshotTests(SnapshotScenarios, CommandCase):
@@ -27,3 +32,17 @@ class SnapshotTests(SnapshotScenarios, CommandCase):
         self.refusal("snapshot", "save", "/dev/full", status=5)
         self.assertIn("is a directory", self.refusal("snapshot", "save", ".", status=5))
         self.assertEqual(list(self.home.iterdir()), [])
+
+    def test_hangup(self) -> None:
+        """If the terminal is closed while the command waits for a server, no partial file is left."""
+        with socket.create_server(("127.0.0.1", 0)) as silent:
+            silent.settimeout(HANG_S)
+            patience = (f"--dial-timeout={HANG_S}s", f"--command-timeout={HANG_S}s")
+            options = (f"--endpoints=http://127.0.0.1:{silent.getsockname()[1]}", *patience)
+            command = ["env", "--default-signal=HUP", sys.executable, "-m", "twistedkv.cli", "snapshot", "save", "a.db"]
+            saving = subprocess.Popen([*command, *options], cwd=self.home, env=environment_at(self.home, None))
+            self.addCleanup(saving.kill)
+            with silent.accept()[0]:
+                saving.send_signal(signal.SIGHUP)
+                status = saving.wait(HANG_S)
+        self.assertEqual((status, list(self.home.iterdir())), (-signal.SIGHUP, []))

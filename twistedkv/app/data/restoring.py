@@ -74,15 +74,21 @@ def latest_trust(archive: Archive, series: str) -> list[TrustCopy]:
     Raises:
         BackupError: it is not.
     """
-    copies = []
-    for file in reversed(trust_files(archive, series)):
-        try:
-            copies.append(read_trust(archive, file))
-        except BackupError as error:
-            if not copies:
-                advice = "it has the latest CA and revocations, so move it away only if you can do without them"
-                raise BackupError(f"{error}; {advice}") from error
-    return copies[::-1]
+    listed = trust_files(archive, series)
+    if not listed:
+        return []
+    try:
+        latest = read_trust(archive, listed[-1])
+    except BackupError as error:
+        if listed[-1] not in trust_files(archive, series):  # a running member has replaced it during a rehearsal
+            return latest_trust(archive, series)
+        advice = "it has the latest CA and revocations, so move it away only if you can do without them"
+        raise BackupError(f"{error}; {advice}") from error
+    earlier = []
+    for file in listed[:-1]:
+        with suppress(BackupError):
+            earlier.append(read_trust(archive, file))
+    return [*earlier, latest]
 
 
 def _add_newest_moment(sources: Sources, origin: Origin, config: Config) -> None:

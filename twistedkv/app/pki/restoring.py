@@ -152,6 +152,7 @@ class _Planner:
         self._current = _current_in(self._copies)
         self._in_backup = self._current  # before directories are considered
         self._own = TrustCopy({}, {})  # the data directory's
+        self._is_like_etcdutl = not is_alone and not sources.later  # several members from a file, without --ca
         self._has_other_authority = False  # in the data directory
         self._warnings = list(sources.warnings)
 
@@ -205,6 +206,7 @@ class _Planner:
                 f"{names_of(self._current.authorities)}; use a copy of pki that has this one, or leave out --ca"
             )
         self._add_directory(copy)
+        self._is_like_etcdutl = False
 
     def add_own(self, directory: Path) -> None:
         """Consider the certificates that the data directory has already."""
@@ -238,8 +240,8 @@ class _Planner:
     def finish(self, *, has_users: bool, now: datetime) -> RestoredTrust:
         """The result."""
         issuers = self._issuers()
-        # Without the CA's key, the operator may yet bring the files of the old members.
-        records = self._merged_records(retires_members=bool(issuers))
+        # Without the CA's key, or as with etcdutl, the operator may yet bring the files of the old members.
+        records = self._merged_records(retires_members=bool(issuers) and not self._is_like_etcdutl)
         revoked = {each.issued.key for each in records.values() if each.issued.is_revoked}
         result = RestoredTrust(
             outcome=self._outcome(),

@@ -271,7 +271,7 @@ def snapshot_status(file: str, skip_hash_check: bool, **keys: str) -> None:
     )
 
 
-@snapshot.command(example="snapshot restore s3://backups/kv --name a --address 10.0.0.1 --encryption-key-file keys")
+@snapshot.command(example="snapshot restore backup.db --data-dir data --bump-revision 1000000000 --mark-compacted")
 @exact_arguments("FILE", "snapshot restore requires exactly one argument")
 @_moment_options
 @click.option("--data-dir", metavar="DIR", default="", help="Data directory to create.  [default: NAME.twistedkv]")

@@ -209,6 +209,19 @@ class EncryptedTests(RestoreCase):
         self.replace_authority()
         self.assert_trusts(self.restored(), self.new)
 
+    def test_trust_that_is_replaced_meanwhile(self) -> None:
+        """A rehearsal takes the next file if a member deletes the one that was listed."""
+        listed, read = self.add_trust(self.member, authority(self.old), last=40), Directory.read
+
+        def replace_and_read(place: Directory, name: str) -> object:
+            if name.endswith(listed.name):
+                listed.unlink()
+                self.replace_authority()
+            return read(place, name)
+
+        self.patch(Directory, "read", replace_and_read)
+        self.assert_trusts(self.restored(), self.new)
+
     def test_other_authority_in_the_data_directory(self) -> None:
         """It is neither kept nor overwritten."""
         ensure_certificates(self.data / "pki")
@@ -242,6 +255,12 @@ class EncryptedTests(RestoreCase):
         self.data = self.directory / "third"
         self.restored(*SEVERAL)
         self.assertEqual(self.identity.keys() & first[1].keys(), set())
+
+    def test_several_members_from_a_file(self) -> None:
+        """They get the CA, but may also be given the files of the old members afterwards."""
+        register = self.restored(*SEVERAL, source=self.snapshot)
+        self.assert_trusts(register, self.old)
+        self.assertEqual(register.revoked, set())
 
     def test_repeated(self) -> None:
         """A restore that was killed at its very end can be repeated."""
