@@ -150,7 +150,7 @@ class RestoreTests(StorageCase):
             raise OSError(ENOSPC, "No space left on device")
 
         patch = self.patch(restoring, "create_wal", fail)
-        self.assertIn("No space", str(self.restore("failed", *storage, f"--ca={first.key.parent}").exception))
+        self.assertIn("no space", str(self.restore("failed", *storage, f"--ca={first.key.parent}").exception))
         patch.restore()
         result = self.restore("data", *storage, f"--ca={second.key.parent}")
         self.assertEqual(result.exit_code, 0, result.exception)

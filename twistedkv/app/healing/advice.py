@@ -63,7 +63,9 @@ async def how_to_restore(config: Config, platform: Platform, keyring: Keyring | 
     newest = f", whose newest snapshot is {own[-1].name}" if own else ""
     command = f"tkv snapshot restore {config.backup_dir} --data-dir={config.data_dir} --name={config.name}{options}"
     steps = f"move the data directory aside, run `{command}` with this member's options for {others}"
-    return f"restore the backup in {config.backup_dir}{newest}: {steps}, and copy pki back{then}"
+    has_authority = (config.own_certificates_directory / "ca.key").exists()  # then a restore revokes the member's keys
+    pki = "with --ca for its old pki" if has_authority else "copy pki back"
+    return f"restore the backup in {config.backup_dir}{newest}: {steps}, and {pki}{then}"
 
 
 def _cluster_options(config: Config, wal: Recovered) -> str:
