@@ -175,6 +175,10 @@ class LackingSafeguardTests(SynchronousTestCase):
         """So does a connection that is not closed yet, unless the revoked keys are checked for its calls."""
         self.assert_noticed("revocation-of-open-connections", "has lost its permission")
 
+    def test_backup_of_trust(self) -> None:
+        """With only snapshots and changes, a restore of an earlier moment goes back to an earlier trust."""
+        self.assert_noticed("backup-of-trust", "the backups lack")
+
     def test_handover(self) -> None:
         """A leader that is stuck holds up the cluster."""
         self.assert_noticed("handover", "no progress|does not expire")

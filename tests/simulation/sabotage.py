@@ -30,6 +30,7 @@ from twistedkv.raft.messages import Entry, HardState, Role, SnapshotMeta
 from twistedkv.raft.node import RaftNode
 from twistedkv.raft.state import RaftState, Stuck
 from twistedkv.server.backup import retention
+from twistedkv.server.backup.trust import TrustBackup
 from twistedkv.server.core.leaseclock import LeaseClock
 from twistedkv.server.core.readmemory import Ledger
 from twistedkv.server.core.reads import ReadIndexQueue
@@ -191,6 +192,7 @@ LACKING: dict[str, Callable[[], MonkeyPatcher]] = {
         "limit-of-reads": [(Ledger, "has_room", lambda *_: True)],
         "limit-of-the-log": [(RaftState, "is_full", False)],
         "limit-of-v2-events": [(V2History, "_trim", _nothing)],
+        "backup-of-trust": [(TrustBackup, "check", _nothing)],
         "second-look": [(Healer, "_examine", _believe_the_first_error)],
         "retention-by-the-log": [(retention, "positions_of", _positions_by_time)],
         "confirmed-heartbeat": [(Leases, "renew", _renew_unconfirmed)],

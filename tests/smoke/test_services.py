@@ -32,13 +32,15 @@ CHILDREN = [
     "audit-log",
     "encryption",
     "shipping",
+    "trust-backup",
     "rehearsals",
     "client-ports",
     "leadership",
     "backup",
 ]
 AWAITED_THREADS = {"database", "wal", "audit"}
-UNAWAITED_THREADS = {"keys", "shipping", "rehearsals", "backup"}  # a stop does not wait for them, because they may hang
+# A stop does not wait for these, because they may hang.
+UNAWAITED_THREADS = {"keys", "shipping", "trust", "rehearsals", "backup"}
 
 
 def resources(member: MemberService) -> set[object]:
