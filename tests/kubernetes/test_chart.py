@@ -17,7 +17,7 @@ _OPERATORS = (
 
 class ChartTests(ServerCase):
     def test_install_and_upgrade(self) -> None:
-        """Each shape installs, its pods meet the restricted security standard, and an upgrade keeps the CA."""
+        """Each shape installs, its pods meet the restricted security standard, and upgrades keep CA and quorum."""
         (store,) = self.start(TwistedkvProcess)
         assert store.tls is not None
         options = ["--disable-admission-plugins=ServiceAccount"]  # no controller creates the accounts
@@ -46,3 +46,6 @@ class ChartTests(ServerCase):
         before = client.get(secret)["data"]
         helm("upgrade", "kv", CHART, config, "--namespace=shape-0", "--set=image=twistedkv:build-2")
         self.assertEqual(client.get(secret)["data"], before)
+        shrink = ("upgrade", "kv", CHART, config, "--namespace=shape-0", IMAGE, "--set=members=1")
+        self.assertIn("shrinkFrom=3", str(self.assertRaises(ValueError, helm, *shrink)))
+        helm(*shrink, "--set=shrinkFrom=3")

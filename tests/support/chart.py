@@ -13,7 +13,7 @@ import subprocess
 import sys
 from collections.abc import Mapping, Sequence
 from contextlib import closing
-from http.client import HTTPConnection
+from http.client import HTTPConnection, HTTPException
 from pathlib import Path
 from typing import Any, Final
 
@@ -22,6 +22,7 @@ import yaml
 from tests import ROOT
 from tests.support.cache import build_once, cached
 from tests.support.conda import install
+from tests.support.pki import ensure_certificates
 from tests.support.servers.case import ServerCase
 from tests.support.servers.processes import HANG_S, ServerFailed, ServerProcess, free_ports
 
@@ -31,9 +32,10 @@ PAIR: Final = "--set=postgresql.secret=database"
 CERT_MANAGER: Final = "--set=certificates.issuerRef.name=ours"
 EXTRAS: Final = (
     "--set=backup.claim=backups,monitoring.podMonitor=true,certificates.extraHosts={kv.example.com,192.0.2.1}",
+    "--set=serviceAccount.create=true,encryption.secret=keys,restore.id=monday,extraEnv[0].name=TZ,extraEnv[0].value=UTC",
     f"--set-file=monitoring.alerts={ROOT / 'contrib' / 'alerts.yml'}",
 )
-SHAPES: Final = ((), (PAIR,), (CERT_MANAGER, *EXTRAS), (PAIR, CERT_MANAGER, *EXTRAS))
+SHAPES: Final = ((), ("--set=members=5",), (PAIR,), (CERT_MANAGER, *EXTRAS), (PAIR, CERT_MANAGER, *EXTRAS))
 SERVICE: Final = "127.0.1.9"  # stands for the clients' Service; pod N has 127.0.1.N+1
 _INSTALLED: Final = cached("helm")
 
@@ -52,9 +54,9 @@ def helm(*arguments: str) -> str:
     return done.stdout
 
 
-def render(*options: str) -> dict[str, Any]:
+def render(*options: str, chart: str = CHART) -> dict[str, Any]:
     """The objects of the release ``kv``, by ``KIND/NAME``."""
-    documents = yaml.safe_load_all(helm("template", "kv", CHART, "--namespace=shop", IMAGE, *options))
+    documents = yaml.safe_load_all(helm("template", "kv", chart, "--namespace=shop", IMAGE, *options))
     return {f"{each['kind']}/{each['metadata']['name']}": each for each in documents if each}
 
 
@@ -101,6 +103,17 @@ class Pod(ServerProcess):
         shutil.rmtree(self.working_directory)
         self.working_directory.mkdir()
 
+    def waits(self, reason: str) -> bool:
+        """Whether it holds its member back, for a reason that includes this text."""
+        with closing(HTTPConnection(self.host, self._metrics_port, timeout=HANG_S)) as connection:
+            try:
+                connection.request("GET", "/readyz")
+                response = connection.getresponse()
+                text = response.read().decode()
+            except (OSError, HTTPException):
+                return False
+        return response.status == 503 and text.startswith("waiting") and reason in text
+
     def passes(self, kind: str) -> bool:
         """Whether the probe of this kind succeeds."""
         probe = self._container[f"{kind}Probe"]
@@ -110,7 +123,7 @@ class Pod(ServerProcess):
             try:
                 connection.request("GET", probe["httpGet"]["path"])
                 return connection.getresponse().status == 200
-            except OSError:
+            except (OSError, HTTPException):
                 return False
 
     def _execute(self, command: Sequence[str]) -> subprocess.CompletedProcess[str]:
@@ -125,7 +138,7 @@ class Pod(ServerProcess):
         )
 
     def _local(self, text: str) -> str:
-        text = text.replace("$(POD_NAME)", self.name).replace("kv-client.shop.svc", SERVICE)
+        text = text.replace("$(POD_NAME)", self.name).replace("kv-client.shop.svc:", f"{SERVICE}:")
         text = re.sub(r"(0\.0\.0\.0|127\.0\.0\.1):", f"{self.host}:", text)
         text = re.sub(r"kv-(\d)\.kv(\.shop\.svc)?:", lambda pod: f"127.0.1.{int(pod[1]) + 1}:", text)
         text = re.sub(r":(2379|238[01])\b", lambda port: f":{self._ports[port[1]]}", text)
@@ -155,16 +168,39 @@ class Pod(ServerProcess):
 class ChartCase(ServerCase):
     """Has the pods of a release, and kills them at the end."""
 
+    _ports: Sequence[int] = ()
+
     def secret(self, name: str, files: Mapping[str, bytes]) -> None:
         """Create a Secret."""
         (self.directory / name).mkdir(exist_ok=True)
         for key, content in files.items():
             (self.directory / name / key).write_bytes(content)
 
-    def pods(self, *options: str) -> list[Pod]:
-        """Install the chart, without starting its pods."""
-        objects, ports = render(*options), free_ports(3)
-        if authority := objects.get("Secret/kv-ca"):
+    def issue_like_cert_manager(self, pods: Sequence[Pod]) -> None:
+        """Create the Secrets of the chart's Certificates."""
+        files = ensure_certificates(self.directory / "issuer", [pod.host for pod in pods])
+        paths = {"ca.crt": files.ca.certificate, "tls.crt": files.peer.certificate, "tls.key": files.peer.key}
+        for name in ("kv-server", "kv-peer"):
+            self.secret(name, {key: path.read_bytes() for key, path in paths.items()})
+
+    def invite(self, pod: Pod, by: Pod) -> None:
+        """Put an invitation for a pod into its Secret. As in Kubernetes, the file appears complete."""
+        self.secret("kv-join", {"new": by.tkv("member", "invite", "--local", pod.name).split()[-1].encode()})
+        (self.directory / "kv-join" / "new").replace(self.directory / "kv-join" / pod.name)
+
+    def uninstall(self, pods: Sequence[Pod]) -> None:
+        """Stop the pods, and delete their volumes and the chart's CA."""
+        for pod in pods:
+            pod.stop()
+            pod.lose_data()
+        shutil.rmtree(self.directory / "kv-ca", ignore_errors=True)
+
+    def pods(self, *options: str, chart: str = CHART) -> list[Pod]:
+        """Install or upgrade the chart, without starting or stopping any pods."""
+        objects = render(*options, chart=chart)
+        ports = self._ports = self._ports or free_ports(3)
+        authority = objects.get("Secret/kv-ca")
+        if authority and not (self.directory / "kv-ca").exists():
             self.secret("kv-ca", {key: base64.b64decode(text) for key, text in authority["data"].items()})
         spec = objects["StatefulSet/kv"]["spec"]
         pods = [Pod(self.directory / str(n), spec["template"]["spec"], n, ports) for n in range(spec["replicas"])]

@@ -472,6 +472,11 @@ class Config:
     tls_max_version: TLSVersion = _certificates(
         _TLS_VERSION, "Maximum TLS version for clients and peers.", default="TLS1.3"
     )
+    extra_cert_hosts: tuple[str, ...] = _certificates(
+        types.NAMES,
+        "Comma-separated list of more host names and IP addresses for generated certificates, such as a load "
+        "balancer's. They are not advertised.",
+    )
     self_signed_cert_validity: int = _certificates(
         types.integer("N", "years", 0, _MAX_UINT),
         "Validity period of generated certificates, in years, at most 100; 0 means the default.",

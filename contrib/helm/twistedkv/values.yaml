@@ -4,7 +4,14 @@
 image: ""
 imagePullSecrets: []
 
-# The size and class of the three members' volumes. An empty class means the default.
+# 1, 3, 5, 7 or 9. docs/helm.md says how to change it later.
+members: 3
+shrinkFrom: 0  # the former number, to confirm that you have removed the surplus members
+
+# The end of the Services' full names, for the certificates.
+clusterDomain: cluster.local
+
+# The size and class of the members' volumes. An empty class means the default.
 volume:
   size: 10Gi
   storageClass: ""
@@ -17,7 +24,8 @@ postgresql:
 certificates:
   # More host names or IPv4 addresses at which clients reach the members.
   extraHosts: []
-  # A Secret with ca.crt and ca.key from `tkv certs create`, for three members. By default, the chart creates one.
+  # A Secret with ca.crt and ca.key from `tkv certs create`. By default, the chart creates one. A pair on
+  # PostgreSQL takes it only to restore a backup that has no CA.
   caSecret: ""
   # With a name here, cert-manager issues the certificates instead. The issuer has to provide ca.crt.
   issuerRef:
@@ -32,6 +40,25 @@ backup:
   every: 1h
   keep: 24  # or a list such as 24,7d,4w
 
+# Encryption at rest. Encrypted backups include the CA.
+encryption:
+  secret: ""  # an existing Secret
+  key: keys  # its entry with the keys
+
+# Restores a backup into empty volumes, or into an empty database.
+restore:
+  id: ""  # a name for this restore, such as today's date. Each name works only once.
+  from: ""  # s3://BUCKET/PREFIX or a mounted directory; by default, backup.bucket or backup.claim
+  at: ""  # a time such as 2026-12-17T14:00Z; by default, the newest moment
+  series: ""  # needed if the backups have several; see `tkv snapshot list`
+  bumpRevision: 1000000000  # protects clients that remember revisions; 0 keeps the history of the keys
+
+# The pods' account, for example for a cloud role that may use the bucket. It needs no permissions in Kubernetes.
+serviceAccount:
+  create: false
+  name: ""  # by default, the release's name if the chart creates it, or else the namespace's default account
+  annotations: {}
+
 # These need the Prometheus Operator.
 monitoring:
   podMonitor: false
@@ -40,8 +67,12 @@ monitoring:
 
 # More options for twistedkv, such as --auto-compaction-retention=1h.
 extraArgs: []
+# More entries for the container's env and volumeMounts, and for the pod's volumes.
+extraEnv: []
+extraVolumeMounts: []
+extraVolumes: []
 
-# Lets Kubernetes evict only one pod at a time.
+# Lets Kubernetes evict only as many pods at a time as the cluster can do without.
 disruptionBudget: true
 
 # Timings and thresholds of the probes. A start may take ten minutes, because a member first loads all keys.

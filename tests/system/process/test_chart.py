@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import base64
+import os
+import shutil
 import subprocess
+from pathlib import Path
+from tempfile import mkdtemp
 
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.chart import CERT_MANAGER, CHART, IMAGE, PAIR, SERVICE, SHAPES, ChartCase, Pod, helm, render
-from tests.support.pki import ensure_certificates
 from tests.support.programs import require
 from tests.support.servers.cluster import start_together, until
 from twistedkv.app.pki.files.directory import Certificates, read_certificate
@@ -27,8 +31,77 @@ class RenderingTests(SynchronousTestCase):
             ("image", ["--set=image=twistedkv:latest"]),
             ("replicas", ["--set=replicas=5"]),
             ("caSecret", [PAIR, "--set=certificates.caSecret=ours"]),
+            ("members", ["--set=members=4"]),
+            ("members", [PAIR, "--set=members=5"]),
+            ("restore.id", ["--set=backup.claim=backups,restore.at=14:00"]),
+            ("restore.from", ["--set=restore.id=monday"]),
+            ("serviceAccount.create", ["--set=serviceAccount.name=ours,serviceAccount.annotations.role=kv"]),
         ):
             self.assertIn(name, str(self.assertRaises(ValueError, render, *options)))
+
+    def test_first_release_can_be_upgraded(self) -> None:
+        """The immutable fields are those of the first chart, and ``--reuse-values`` needs no later value."""
+        later = (
+            "members shrinkFrom clusterDomain encryption restore serviceAccount extraEnv extraVolumes extraVolumeMounts"
+        )
+        statefulset = render(*(f"--set={name}=null" for name in later.split()))["StatefulSet/kv"]
+        self.assertEqual(statefulset, render()["StatefulSet/kv"])
+        claim = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "10Gi"}}}
+        labels = {"app.kubernetes.io/name": "twistedkv", "app.kubernetes.io/instance": "kv"}
+        immutable = {
+            "serviceName": "kv",
+            "podManagementPolicy": "Parallel",
+            "selector": {"matchLabels": labels},
+            "volumeClaimTemplates": [{"metadata": {"name": "data"}, "spec": claim}],
+        }
+        mutable = ("replicas", "template", "minReadySeconds")
+        self.assertEqual({key: value for key, value in statefulset["spec"].items() if key not in mutable}, immutable)
+
+    def test_number_of_members(self) -> None:
+        """The budget lets a minority be evicted, and a single member has none."""
+        objects = render("--set=members=5")
+        self.assertEqual(objects["StatefulSet/kv"]["spec"]["replicas"], 5)
+        self.assertEqual(objects["PodDisruptionBudget/kv"]["spec"]["maxUnavailable"], 2)
+        self.assertEqual(render(PAIR)["PodDisruptionBudget/kv"]["spec"]["maxUnavailable"], 1)
+        self.assertNotIn("PodDisruptionBudget/kv", render("--set=members=1"))
+
+    def test_fewer_members(self) -> None:
+        """An upgrade of five pods to fewer needs a confirmation of that very number."""
+        chart = mkdtemp()
+        self.addCleanup(shutil.rmtree, chart)
+        shutil.copytree(CHART, chart, dirs_exist_ok=True)
+        helpers = Path(chart, "templates", "_helpers.tpl")
+        lookup = 'lookup "apps/v1" "StatefulSet" .Release.Namespace .Release.Name'  # needs an API server
+        helpers.write_text(helpers.read_text().replace(lookup, 'dict "spec" (dict "replicas" 5)'))
+        for values in ("members=3", "members=3,shrinkFrom=7"):
+            self.assertIn("shrinkFrom=5", str(self.assertRaises(ValueError, render, f"--set={values}", chart=chart)))
+        for values in ("members=3,shrinkFrom=5", "members=7"):
+            render(f"--set={values}", chart=chart)
+
+    def test_names_for_cert_manager(self) -> None:
+        """The Certificate has each form of the names of both Services and of all pods."""
+        certificate = render(CERT_MANAGER, "--set=members=5,clusterDomain=k8s.example")["Certificate/kv-server"]
+        forms = ("", ".shop", ".shop.svc", ".shop.svc.k8s.example")
+        names = {name + form for name in ("kv", "kv-client", "kv-0.kv", "kv-4.kv") for form in forms}
+        self.assertLessEqual(names, set(certificate["spec"]["dnsNames"]))
+
+    def test_account_and_extras(self) -> None:
+        """The pods get a new or an existing account, and the extra variables, mounts and volumes."""
+        objects = render(
+            "--set=serviceAccount.create=true,serviceAccount.annotations.role=kv",
+            '--set-json=extraEnv=[{"name": "AWS_CA_BUNDLE", "value": "/etc/s3/ca.crt"}]',
+            '--set-json=extraVolumeMounts=[{"name": "s3", "mountPath": "/etc/s3"}]',
+            '--set-json=extraVolumes=[{"name": "s3", "configMap": {"name": "s3"}}]',
+        )
+        pod = objects["StatefulSet/kv"]["spec"]["template"]["spec"]
+        self.assertEqual(objects["ServiceAccount/kv"]["metadata"]["annotations"], {"role": "kv"})
+        self.assertEqual(pod["serviceAccountName"], "kv")
+        self.assertIn({"name": "AWS_CA_BUNDLE", "value": "/etc/s3/ca.crt"}, pod["containers"][0]["env"])
+        self.assertIn({"name": "s3", "mountPath": "/etc/s3"}, pod["containers"][0]["volumeMounts"])
+        self.assertIn({"name": "s3", "configMap": {"name": "s3"}}, pod["volumes"])
+        objects = render(PAIR, "--set=serviceAccount.name=ours")
+        self.assertEqual(objects["StatefulSet/kv"]["spec"]["template"]["spec"]["serviceAccountName"], "ours")
+        self.assertNotIn("ServiceAccount/ours", objects)
 
 
 class MembersTests(ChartCase):
@@ -53,7 +126,8 @@ class MembersTests(ChartCase):
         start_together(pods)
         self.assertEqual(pods[2].tkv("get", "greeting"), "greeting\nhello\n")
         self.assertGreater(read_certificate(server).not_valid_before_utc, before.not_valid_after_utc)
-        self.assertTrue(is_good_for(read_certificate(server), SERVICE))
+        for name in (SERVICE, "kv-client", "kv.shop", "kv-2.kv.shop.svc", "kv-client.shop.svc.cluster.local"):
+            self.assertTrue(is_good_for(read_certificate(server), name), name)
 
     def test_after_a_new_ca(self) -> None:
         """With an outdated Secret, a pod restarts, and one that has lost its volume returns by an invitation."""
@@ -65,9 +139,13 @@ class MembersTests(ChartCase):
         until("all drop the CA", lambda: all(old not in (p.working_directory / "pki/ca.crt").read_text() for p in pods))
         second.restart()
         third.lose_data()
+        third.spawn()
+        until("the empty pod waits", lambda: third.waits("kv-0 has a certificate"))
+        self.assertTrue(third.passes("liveness"))
         self.remove("kv-2", first)
-        self.secret("kv-join", {"kv-2": first.tkv("member", "invite", "--local", "kv-2").split()[-1].encode()})
-        third.start()
+        self.invite(third, by=first)
+        third.wait_until_ready()
+        self.assertTrue(is_good_for(read_certificate(Certificates.at(third.working_directory / "pki").server), "kv"))
         (self.directory / "kv-join" / "kv-2").unlink()
         third.restart()
         self.assertEqual(third.tkv("get", "greeting"), "greeting\nhello\n")
@@ -83,10 +161,7 @@ class MembersTests(ChartCase):
     def test_cert_manager_and_backups(self) -> None:
         """With Secrets like cert-manager's, members form a cluster, write backups, and replace a lost volume."""
         pods = self.pods(CERT_MANAGER, "--set=backup.claim=backups,backup.every=1s")
-        files = ensure_certificates(self.directory / "issuer", [pod.host for pod in pods])
-        paths = {"ca.crt": files.ca.certificate, "tls.crt": files.peer.certificate, "tls.key": files.peer.key}
-        for name in ("kv-server", "kv-peer"):
-            self.secret(name, {key: path.read_bytes() for key, path in paths.items()})
+        self.issue_like_cert_manager(pods)
         start_together(pods)
         self.assertEqual(pods[0].tkv("put", "greeting", "hello"), "OK\n")
         until("there is a backup", lambda: any((self.directory / "backups").glob("*.db")))
@@ -94,6 +169,33 @@ class MembersTests(ChartCase):
         self.remove("kv-2", pods[0])
         url = f"https://{pods[2].host}:{pods[2].peer_port}"
         until("the member is added", lambda: bool(pods[0].tkv("member", "add", "kv-2", f"--peer-urls={url}")))
-        self.secret("kv-join", {"state": b"existing"})
         pods[2].start()
         self.assertEqual(pods[2].tkv("get", "greeting"), "greeting\nhello\n")
+
+    def test_restore(self) -> None:
+        """All pods get the data and the CA of a backup. Neither a restart nor lost volumes restore it again."""
+        self.secret("keys", {"keys": base64.b64encode(os.urandom(32))})
+        values = "--set=backup.claim=backups,encryption.secret=keys"
+        (old,) = self.pods(values, "--set=members=1")
+        old.start()
+        old.tkv("put", "greeting", "hello")
+        until("there is a backup", lambda: any((self.directory / "backups").glob("*.db")))
+        authority = (old.working_directory / "pki" / "ca.crt").read_text()
+        self.uninstall([old])
+
+        first, second, third = pods = self.pods(values, "--set=restore.id=monday")
+        start_together(pods)
+        self.assertEqual(third.tkv("get", "greeting"), "greeting\nhello\n")
+        self.assertEqual((third.working_directory / "pki" / "ca.crt").read_text(), authority)
+        first.tkv("put", "greeting", "later")
+        first.restart()
+        self.assertEqual(first.tkv("get", "greeting"), "greeting\nlater\n")
+
+        first.kill9()
+        for pod in (second, third):
+            pod.lose_data()
+            pod.spawn()
+        until("both wait for the pod with data", lambda: all(pod.waits("kv-0 does not") for pod in (second, third)))
+        first.lose_data()
+        first.spawn()
+        until("all refuse to restore again", lambda: all(pod.waits("monday was used") for pod in pods))

@@ -1,13 +1,18 @@
 {{- $name := .Release.Name }}
 {{- if .Values.certificates.issuerRef.name }}
-{{- $hosts := list "localhost" (printf "%s-client.%s.svc" $name .Release.Namespace) }}
+{{- $pods := list }}
 {{- range until (include "twistedkv.pods" . | int) }}
-{{- $pod := printf "%s-%d.%s" $name . $name }}
-{{- $hosts = concat $hosts (list $pod (printf "%s.%s.svc" $pod $.Release.Namespace)) }}
+{{- $pods = append $pods (printf "%s-%d" $name .) }}
 {{- end }}
+{{- $hosts := list "localhost" }}
 {{- $addresses := list "127.0.0.1" }}
-{{- range .Values.certificates.extraHosts }}
+{{- range include "twistedkv.hosts" (dict "root" . "pods" $pods) | splitList "," }}
 {{- if regexMatch "^[0-9.]+$" . }}{{ $addresses = append $addresses . }}{{ else }}{{ $hosts = append $hosts . }}{{ end }}
+{{- end }}
+{{- /* A member resolves the names in a peer's certificate to check its address, so that one has only the pods. */}}
+{{- $peers := list "localhost" }}
+{{- range $pods }}
+{{- $peers = concat $peers (list (printf "%s.%s" . $name) (printf "%s.%s.%s.svc" . $name $.Release.Namespace)) }}
 {{- end }}
 {{- range ternary (list "server") (list "server" "peer") (not (empty .Values.postgresql.secret)) }}
 ---
@@ -20,7 +25,7 @@ spec:
   secretName: {{ $name }}-{{ . }}
   issuerRef: {{ toJson $.Values.certificates.issuerRef }}
   commonName: twistedkv-{{ . }}
-  dnsNames: {{ toJson $hosts }}
+  dnsNames: {{ ternary $hosts $peers (eq . "server") | toJson }}
   ipAddresses: {{ toJson $addresses }}
   usages: [digital signature, server auth, client auth]
   privateKey: {algorithm: ECDSA}

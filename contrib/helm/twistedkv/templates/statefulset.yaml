@@ -3,12 +3,14 @@
 {{- $isPair := .Values.postgresql.secret }}
 {{- $issuer := .Values.certificates.issuerRef.name }}
 {{- $caSecret := include "twistedkv.caSecret" . }}
+{{- $invites := not (or $isPair $issuer) }}
 {{- $endpoints := include "twistedkv.endpoints" . }}
+{{- $restore := include "twistedkv.restore" . | fromYaml }}
+{{- $encryption := .Values.encryption | default dict }}
 {{- $members := list }}
-{{- range until 3 }}
+{{- range until (include "twistedkv.pods" . | int) }}
 {{- $members = append $members (printf "%s-%d=https://%s-%d.%s:2380" $name . $name . $name) }}
 {{- end }}
-{{- /* A member puts the hosts that it advertises into its certificate. */}}
 {{- $advertised := list $endpoints }}
 {{- if not $isPair }}
 {{- $advertised = prepend $advertised (printf "https://$(POD_NAME).%s.%s.svc:2379" $name .Release.Namespace) }}
@@ -33,7 +35,10 @@ spec:
       labels: {{- include "twistedkv.labels" . | nindent 8 }}
       annotations: {{ toJson .Values.podAnnotations }}
     spec:
-      automountServiceAccountToken: false
+      {{- with include "twistedkv.serviceAccount" . }}
+      serviceAccountName: {{ quote . }}
+      {{- end }}
+      automountServiceAccountToken: false  # cloud roles bring a token of their own
       enableServiceLinks: false  # a Service named twistedkv or etcd would set variables that look like options
       securityContext: {{ toJson .Values.podSecurityContext }}
       imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
@@ -55,19 +60,26 @@ spec:
       containers:
         - name: twistedkv
           image: {{ quote .Values.image }}
-          {{- if $caSecret }}
-          command:
-            - sh
-            - -ec
-            - |
-              invitation=/etc/twistedkv/join/$POD_NAME ca=/etc/twistedkv/ca pki=/var/lib/twistedkv/pki
-              if [ -e "$invitation" ]; then exec twistedkv --join="$invitation" "$@"; fi
-              # The members replace their CA in time, so the Secret never overwrites what the volume has.
-              seed() { [ -e "$pki/$1" ] || { install -D -m 600 "$ca/$1" "$pki/new"; sync "$pki/new"; mv "$pki/new" "$pki/$1"; }; }
-              seed ca.crt
-              if cmp -s "$ca/ca.crt" "$pki/ca.crt"; then seed ca.key; fi
-              exec twistedkv --initial-cluster={{ join "," $members }} "$@"
-            - twistedkv
+          {{- if or $restore (not $isPair) }}
+          command:  # waits until the member may start, and then becomes twistedkv with the args
+            - python
+            - -Pm
+            - twistedkv.pod
+            - --pod=$(POD_NAME)
+            - --release={{ $name }}.{{ .Release.Namespace }}
+            {{- if not $isPair }}
+            - --members={{ join "," $members }}
+            {{- end }}
+            {{- if $caSecret }}
+            - --ca=/etc/twistedkv/ca
+            {{- end }}
+            {{- if $invites }}
+            - --invitation=/etc/twistedkv/join/$(POD_NAME)
+            {{- end }}
+            {{- range $option, $value := $restore }}
+            - {{ printf "--restore-%s=%s" $option $value | quote }}
+            {{- end }}
+            - --
           {{- else }}
           command: [twistedkv]
           {{- end }}
@@ -89,9 +101,6 @@ spec:
             {{- end }}
             {{- if $issuer }}
             {{- $peer := ternary "peer" "server" (empty $isPair) }}
-            {{- if not $isPair }}
-            - --initial-cluster={{ join "," $members }}
-            {{- end }}
             - --cert-file=/etc/twistedkv/server/tls.crt
             - --key-file=/etc/twistedkv/server/tls.key
             - --trusted-ca-file=/etc/twistedkv/server/ca.crt
@@ -100,14 +109,17 @@ spec:
             - --peer-key-file=/etc/twistedkv/{{ $peer }}/tls.key
             - --peer-trusted-ca-file=/etc/twistedkv/{{ $peer }}/ca.crt
             - --peer-cert-allowed-cn=twistedkv-peer
+            {{- else }}
+            {{- $pods := ternary (list "$(POD_NAME)") (list (print $name "-0") (print $name "-1")) (empty $isPair) }}
+            - --extra-cert-hosts={{ include "twistedkv.hosts" (dict "root" . "pods" $pods) }}
             {{- end }}
-            {{- if and .Values.backup.claim .Values.backup.bucket }}
-            {{- fail "set only one of backup.claim and backup.bucket" }}
+            {{- if $encryption.secret }}
+            - --encryption-key-file=/etc/twistedkv/encryption/{{ $encryption.key | default "keys" }}
             {{- end }}
-            {{- if or .Values.backup.claim .Values.backup.bucket }}
-            - --backup-dir={{ .Values.backup.bucket | default "/var/backups/twistedkv" }}
-            - --backup-every={{ .Values.backup.every }}
-            - --backup-keep={{ .Values.backup.keep }}
+            {{- with include "twistedkv.backupPlace" . }}
+            - --backup-dir={{ . }}
+            - --backup-every={{ $.Values.backup.every }}
+            - --backup-keep={{ $.Values.backup.keep }}
             {{- end }}
             {{- range .Values.extraArgs }}
             - {{ quote . }}
@@ -123,10 +135,6 @@ spec:
             - name: TWISTEDKV_STORAGE
               valueFrom:
                 secretKeyRef: {name: {{ quote .Values.postgresql.secret }}, key: {{ quote .Values.postgresql.key }}}
-            {{- else if $issuer }}
-            - name: TWISTEDKV_INITIAL_CLUSTER_STATE  # for a pod that has lost its volume; see docs/helm.md
-              valueFrom:
-                secretKeyRef: {name: {{ $name }}-join, key: state, optional: true}
             {{- end }}
             # For `kubectl exec … tkv`.
             {{- $files := ternary "/var/lib/twistedkv/pki/client" "/etc/twistedkv/server/tls" (empty $issuer) }}
@@ -134,6 +142,9 @@ spec:
             - {name: TWISTEDKVCTL_CACERT, value: {{ dir $files }}/ca.crt}
             - {name: TWISTEDKVCTL_CERT, value: {{ $files }}.crt}
             - {name: TWISTEDKVCTL_KEY, value: {{ $files }}.key}
+            {{- range .Values.extraEnv }}
+            - {{ toJson . }}
+            {{- end }}
           ports:
             - {name: client, containerPort: 2379}
             - {name: peer, containerPort: 2380}
@@ -169,10 +180,11 @@ spec:
             readOnlyRootFilesystem: true
             capabilities: {drop: [ALL]}
           {{- $secrets := dict }}
-          {{- if $caSecret }}
-          {{- $secrets = dict "ca" $caSecret "join" (printf "%s-join" $name) }}
-          {{- else if $issuer }}
-          {{- $secrets = dict "server" (printf "%s-server" $name) }}
+          {{- with $caSecret }}{{ $_ := set $secrets "ca" . }}{{ end }}
+          {{- with $encryption.secret }}{{ $_ := set $secrets "encryption" . }}{{ end }}
+          {{- if $invites }}{{ $_ := set $secrets "join" (printf "%s-join" $name) }}{{ end }}
+          {{- if $issuer }}
+          {{- $_ := set $secrets "server" (printf "%s-server" $name) }}
           {{- if not $isPair }}{{ $_ := set $secrets "peer" (printf "%s-peer" $name) }}{{ end }}
           {{- end }}
           volumeMounts:
@@ -184,6 +196,9 @@ spec:
             {{- if .Values.backup.claim }}
             - {name: backups, mountPath: /var/backups/twistedkv}
             {{- end }}
+            {{- range .Values.extraVolumeMounts }}
+            - {{ toJson . }}
+            {{- end }}
       volumes:
         - {name: tmp, emptyDir: {}}
         {{- range $volume, $secret := $secrets }}
@@ -193,6 +208,9 @@ spec:
         {{- with .Values.backup.claim }}
         - name: backups
           persistentVolumeClaim: {claimName: {{ quote . }}}
+        {{- end }}
+        {{- range .Values.extraVolumes }}
+        - {{ toJson . }}
         {{- end }}
   {{- if $isPair }}
         - {name: data, emptyDir: {}}

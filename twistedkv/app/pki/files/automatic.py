@@ -110,7 +110,7 @@ def _advertised_hosts(config: Config) -> set[str]:
 def _all_hosts(config: Config, platform: Platform) -> list[str]:
     """Every name and address by which the member may be reached."""
     listened = _hosts_in(config.all_client_urls + config.listen_peer_urls)
-    hosts = _advertised_hosts(config) | listened
+    hosts = _advertised_hosts(config) | listened | set(config.extra_cert_hosts)
     for wildcard in filter(is_wildcard, listened):
         hosts.update(platform.own_addresses(wildcard))
     return [platform.host_name(), *sorted(hosts)]

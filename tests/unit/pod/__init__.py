@@ -1,0 +1,1 @@
+"""Tests of the command of the Helm chart's pods."""

@@ -1,0 +1,5 @@
+"""``python -m twistedkv.pod``."""
+
+from twistedkv.pod.start import run
+
+run()

@@ -1,0 +1,61 @@
+"""The first CA of the pods, which they get from a Secret."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime
+from pathlib import Path
+
+from twistedkv.app.pki.files.directory import Certificates
+from twistedkv.app.pki.files.issuing import ensure_certificates
+from twistedkv.app.pki.files.options import own_files, tls_for_peers, validity_days
+from twistedkv.config.options import Config
+from twistedkv.privatefiles import make_directory, replace_file
+from twistedkv.protocols.tls.contexts import TLSConfig
+
+
+class FirstAuthority:
+    """Copies the CA between a Secret and a pod's volume.
+
+    Args:
+        directory: has the files of the Secret; None if the pod has none.
+    """
+
+    def __init__(self, config: Config, directory: Path | None) -> None:
+        self.directory = directory
+        self._config = config
+        self._own = own_files(config)
+
+    def install(self) -> None:
+        """Copy the CA to a volume that has none. The members replace their CA in time, so nothing is overwritten."""
+        if self.directory is None:
+            return
+        given, own = Certificates.at(self.directory).ca, self._own.ca
+        if not own.certificate.exists():
+            make_directory(own.certificate.parent)
+            replace_file(own.certificate, given.certificate.read_bytes())
+        if not own.key.exists() and _are_equal(own.certificate, given.certificate):
+            replace_file(own.key, given.key.read_bytes())
+
+    def uninstall(self) -> None:
+        """Make room for the CA of an invitation or a backup, on a volume without data. Any other CA stays."""
+        if self.directory is None or not _are_equal(self._own.ca.key, Certificates.at(self.directory).ca.key):
+            return
+        for pair in (*self._own.leaves.values(), self._own.ca):  # the CA's key last, so that this can be repeated
+            pair.certificate.unlink(missing_ok=True)
+            pair.key.unlink(missing_ok=True)
+
+    def peer_files(self) -> TLSConfig:
+        """The files with which this pod connects to members. They are created, unless the options name them."""
+        config, own = self._config, self._own
+        if not config.makes_peer_certificates:
+            return tls_for_peers(config)
+        self.install()
+        if own.ca.key.exists():
+            hosts = [*config.extra_cert_hosts, *(url.host for url in config.initial_advertise_peer_urls)]
+            directory = config.own_certificates_directory
+            ensure_certificates(directory, hosts, now=datetime.now(UTC), days=validity_days(config))
+        return TLSConfig(str(own.peer.certificate), str(own.peer.key), str(own.ca.certificate))
+
+
+def _are_equal(own: Path, given: Path) -> bool:
+    return own.exists() and own.read_bytes() == given.read_bytes()

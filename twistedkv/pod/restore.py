@@ -1,0 +1,210 @@
+"""Restores the pods from a backup, all to the same moment, and only once.
+
+The first pod chooses the moment, each pod restores it, and no member starts before all have done so. Each pod gets the
+CA and the revocations from the backup, so none needs an invitation. A standby pair has one database, which the first
+pod restores. Each step can be repeated.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from pathlib import Path
+from threading import Thread
+from typing import Final
+
+from twistedkv.app.data.wal import wal_database
+from twistedkv.app.pki.files.shared import shared_authority
+from twistedkv.cli.main import run as run_tkv
+from twistedkv.config.options import Config
+from twistedkv.keyspace.timeparse import parse_time
+from twistedkv.pod.authority import FirstAuthority
+from twistedkv.pod.ledger import Ledger, Plan
+from twistedkv.pod.neighbours import Neighbours, log
+from twistedkv.privatefiles import replace_file
+from twistedkv.server.backup.archive import Archive, no_progress, place_at
+from twistedkv.server.backup.place import BackupError
+from twistedkv.server.backup.replay import rebuilt
+from twistedkv.server.backup.spans import Target
+from twistedkv.storage.encryption.sources import keyring_of
+
+_RECORD_NAME: Final = "restore-id"  # in the data directory; saves a member with data the look into the ledger
+_LEDGER_TIMEOUT_S: Final = 10.0  # a member with data does not wait longer for its backups
+
+
+@dataclass(frozen=True, slots=True)
+class Request:
+    """The chart's values ``restore``."""
+
+    id: str
+    place: str
+    at: str
+    series: str
+    bump_revision: int
+
+
+class Restore:
+    """One pod's part in a restore.
+
+    Args:
+        values: describes the request and the members; see :class:`Neighbours`.
+    """
+
+    def __init__(
+        self,
+        *,
+        request: Request,
+        values: str,
+        pod: str,
+        config: Config,
+        ledger: Ledger,
+        authority: FirstAuthority,
+        neighbours: Neighbours,
+    ) -> None:
+        self._request = request
+        self._values = values
+        self._pod = pod
+        self._config = config
+        self._ledger = ledger
+        self._authority = authority
+        self._neighbours = neighbours
+        self._record = config.data_dir / _RECORD_NAME
+        release, _, _ = pod.rpartition("-")
+        self._first = f"{release}-0"
+        self._restoring: Sequence[str] = [self._first] if config.standby else list(config.initial_cluster)
+
+    def attempt(self) -> str:
+        """Restore this pod, if that is due. Call it while no pod has data from an earlier cluster.
+
+        Returns:
+            The reason to wait; empty if the pod has its data.
+
+        Raises:
+            BackupError: the ledger cannot be used.
+            SystemExit: the backup cannot be restored.
+        """
+        plan = self._ledger.plan()
+        unfinished = self._ledger.unfinished(self._restoring)
+        is_unused = len(unfinished) == len(self._restoring)
+        if self._pod not in self._restoring:
+            return f"{self._first} has to restore the database; see its log"
+        if plan is None and is_unused:
+            if self._pod != self._first:
+                return f"{self._first} has to choose the moment to restore; see its log"
+            plan = self._choose()
+            self._ledger.save_plan(plan)
+        if plan is None or plan.values != self._values or self._pod not in unfinished:
+            return (
+                f"no pod has data, and restore.id {self._request.id} was used before; to restore again, choose another "
+                "one, or remove it to begin without data"
+            )
+        self._restore(plan)
+        return ""
+
+    def finish(self) -> None:
+        """Record that this pod was restored, and wait until all are.
+
+        A member that started earlier would write backups of its own, among which the others might choose.
+        """
+        self._neighbours.declare_empty()  # the others still need that to begin
+        while True:
+            try:
+                if self._pod in self._restoring:
+                    self._share_authority()
+                    self._ledger.finish(self._pod)
+                unfinished = self._ledger.unfinished(self._restoring)
+            except BackupError as error:
+                self._neighbours.pause(str(error))
+                continue
+            if not unfinished:
+                break
+            self._neighbours.pause(f"the restore has not ended on {', '.join(unfinished)}")
+        self._save_record()
+
+    def settle(self) -> None:
+        """For a pod that starts with data: finish its restore, or else see to it that it never makes this one."""
+        if self._record.exists() and self._record.read_text() == self._request.id:
+            return
+        is_in_progress = self._ask_ledger()
+        if is_in_progress is None:
+            log(f"cannot record restore.id {self._request.id} as used; remove that value, because this pod has data")
+        elif is_in_progress:
+            self.finish()
+        else:
+            log(f"this pod has data, so nothing is restored, and restore.id {self._request.id} counts as used")
+            self._save_record()
+
+    def _ask_ledger(self) -> bool | None:
+        """Whether the restore is in progress; if not, it is recorded as used. None if the ledger does not answer."""
+        answers: list[bool] = []
+
+        def ask() -> None:
+            with suppress(BackupError):
+                plan = self._ledger.plan()
+                is_ours = plan is not None and plan.values == self._values
+                is_in_progress = is_ours and bool(self._ledger.unfinished(self._restoring))
+                if not is_in_progress:
+                    self._ledger.finish(self._first if self._config.standby else self._pod)
+                answers.append(is_in_progress)
+
+        thread = Thread(target=ask, daemon=True)
+        thread.start()
+        thread.join(_LEDGER_TIMEOUT_S)
+        return answers[0] if answers else None
+
+    def _choose(self) -> Plan:
+        """Rehearse the restore, which finds the exact moment, and does not use the ID up if the backup is unusable."""
+        request, config = self._request, self._config
+        self._neighbours.report(f"checking the backups in {request.place}")
+        try:
+            time_ms = int(parse_time(request.at, datetime.now(UTC)).timestamp() * 1000) if request.at else None
+            archive = Archive(place_at(request.place), keyring_of(config))
+            with rebuilt(archive, Target(time_ms=time_ms), request.series, config, no_progress) as found:
+                moment = ["--series", found.restored.series, *found.restored.moment.option.split()]
+                return Plan(self._values, moment, has_authority=bool(found.authority))
+        except (BackupError, ValueError) as error:
+            advice = "The chart's values for the options are restore.at, restore.series and encryption.secret."
+            raise SystemExit(f"twistedkv: cannot restore {request.place}: {error}\n{advice}") from error
+
+    def _restore(self, plan: Plan) -> None:
+        request, config = self._request, self._config
+        self._neighbours.report(f"restoring {request.place} with {' '.join(plan.moment)}")
+        self._authority.uninstall()
+        options: dict[str, str | Path | None] = {
+            "name": config.name,
+            "data-dir": config.data_dir,
+            "wal-dir": config.wal_dir,
+            "storage": config.storage,
+            "storage-password-command": config.storage_password_command,
+            "encryption-key-file": config.encryption_key_file,
+            "encryption-key-command": config.encryption_key_command,
+            "initial-cluster": str(config.initial_cluster),
+            "initial-advertise-peer-urls": ",".join(map(str, config.initial_advertise_peer_urls)),
+            # Members from before this restore must not be taken for those after it.
+            "initial-cluster-token": f"{config.initial_cluster_token}-{request.id}",
+        }
+        arguments = [f"--{flag}={value}" for flag, value in options.items() if value]
+        if config.log_in_storage:
+            arguments.append("--log-in-storage")
+        if request.bump_revision:
+            arguments += [f"--bump-revision={request.bump_revision}", "--mark-compacted"]
+        try:
+            run_tkv(["snapshot", "restore", request.place, *plan.moment, *arguments])  # no other process sees the URL
+        except SystemExit as ended:
+            if ended.code:
+                raise
+
+    def _share_authority(self) -> None:
+        """Put the restored CA into the database of a pair, or else the other pod would create a new one."""
+        config = self._config
+        database = wal_database(config)
+        if database is not None and config.makes_peer_certificates:
+            self._authority.install()
+            directory = config.own_certificates_directory
+            with shared_authority(database, directory, keyring_of(config), now=datetime.now(UTC)):
+                pass
+
+    def _save_record(self) -> None:
+        replace_file(self._record, self._request.id.encode())

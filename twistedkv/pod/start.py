@@ -1,0 +1,183 @@
+"""Reads the options of a pod, waits until its member may start, and replaces the process by that member."""
+
+from __future__ import annotations
+
+import argparse
+import os
+import signal
+import sys
+from collections.abc import Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, NoReturn, assert_never
+
+from twistedkv.app.data.urls import recorded_storage
+from twistedkv.app.data.wal import has_wal
+from twistedkv.app.pki.files.directory import CertificateFileError
+from twistedkv.config.options import Config
+from twistedkv.config.usage import MemberOptions
+from twistedkv.pod.authority import FirstAuthority
+from twistedkv.pod.beginning import Empty, Found, Join, Wait, decide
+from twistedkv.pod.neighbours import Neighbours
+from twistedkv.server.backup.place import BackupError
+from twistedkv.storage.backend import BackendError
+from twistedkv.storage.wal.directory import WALDirectory
+from twistedkv.storage.wal.disk import Disk
+from twistedkv.storage.wal.files import WAL
+
+if TYPE_CHECKING:  # slow to import
+    from twistedkv.pod.restore import Restore
+
+
+def run() -> NoReturn:
+    """Run ``python -m twistedkv.pod OPTIONS -- OPTIONS OF THE MEMBER``."""
+    for number in (signal.SIGTERM, signal.SIGINT):  # the first process of a container ignores signals without a handler
+        signal.signal(number, lambda received, frame: sys.exit(128 + received))
+    given = _parser().parse_args()
+    try:
+        options = _start_of(given).cluster_options()
+    except (BackendError, BackupError, CertificateFileError, OSError) as error:
+        sys.exit(f"twistedkv: {error}")
+    os.execvp("twistedkv", ["twistedkv", *options, *given.member_options])
+
+
+class Start:
+    """One start of a pod.
+
+    Args:
+        invitation: the file in which an invitation for this pod may appear; None if it cannot be invited.
+        restore: None if the values ask for none.
+    """
+
+    def __init__(
+        self,
+        *,
+        config: Config,
+        invitation: Path | None,
+        authority: FirstAuthority,
+        neighbours: Neighbours,
+        restore: Restore | None,
+    ) -> None:
+        self._config = config
+        self._invitation = invitation
+        self._authority = authority
+        self._neighbours = neighbours
+        self._restore = restore
+
+    def cluster_options(self) -> list[str]:
+        """Wait until the member may start, and return the options that say in which cluster."""
+        while True:
+            has_data = self._has_data()
+            if self._invitation is not None and self._invitation.exists():
+                if not has_data:
+                    self._authority.uninstall()
+                return [f"--join={self._invitation}"]
+            if has_data:
+                if self._restore is not None:
+                    self._restore.settle()
+                return self._as_listed()
+            self._neighbours.declare_empty()
+            beginning = self._begin()
+            match beginning:
+                case Found():
+                    return self._as_listed()
+                case Join(members):
+                    return [f"--initial-cluster={members}", "--initial-cluster-state=existing"]
+                case Wait(reason):
+                    self._neighbours.pause(reason)
+                case _:
+                    assert_never(beginning)
+
+    def _begin(self) -> Found | Join | Wait:
+        """Ask the other pods, and restore this one if that is due."""
+        config = self._config
+        answers = {} if config.standby else self._neighbours.ask(self._authority.peer_files())
+        beginning = decide(config.name, config.initial_cluster, config.initial_cluster_token, answers)
+        if self._restore is None or not isinstance(beginning, Found):
+            return beginning
+        running = [pod for pod, answer in answers.items() if not isinstance(answer, Empty)]
+        if running:
+            return Wait(f"a restore needs empty volumes, but there is data on {', '.join(running)}")
+        try:
+            reason = self._restore.attempt()
+        except BackupError as error:
+            reason = str(error)
+        if reason:
+            return Wait(reason)
+        self._restore.finish()
+        return beginning
+
+    def _as_listed(self) -> list[str]:
+        if self._config.standby:
+            return []
+        self._authority.install()
+        return [f"--initial-cluster={self._config.initial_cluster}"]
+
+    def _has_data(self) -> bool:
+        config = self._config
+        if WAL.exists(config.wal_directory):
+            return True
+        while config.log_in_storage:
+            try:
+                return has_wal(config, WALDirectory(config.wal_directory, Disk(), None))
+            except BackendError as error:
+                self._neighbours.pause(str(error))
+        # A member may have lost only its WAL. An interrupted restore looks the same, but a restore keeps other data.
+        return self._restore is None and recorded_storage(config.data_dir) is not None
+
+
+def _parser() -> argparse.ArgumentParser:
+    parser = argparse.ArgumentParser(prog="python -m twistedkv.pod", description="Starts a pod of the Helm chart.")
+    parser.add_argument("--pod", required=True, help="name of this pod")
+    parser.add_argument("--release", required=True, help="name and namespace of the release")
+    parser.add_argument("--members", help="all pods, as for --initial-cluster; not for a standby pair")
+    parser.add_argument("--ca", type=Path, help="directory with the first CA")
+    parser.add_argument("--invitation", type=Path, help="file in which an invitation may appear")
+    parser.add_argument("--restore-id", help="make the restore with this ID, unless it was made")
+    parser.add_argument("--restore-from", default="", help="directory or bucket with the backups")
+    parser.add_argument("--restore-at", default="", help="moment to restore")
+    parser.add_argument("--restore-series", default="", help="series to restore")
+    parser.add_argument("--restore-bump-revision", type=int, default=0, help="increase of the revision")
+    parser.add_argument("member_options", nargs="*", help="options of the member, after --")
+    return parser
+
+
+def _config_of(arguments: Sequence[str]) -> Config:
+    options = MemberOptions()
+    options.parseOptions(arguments)
+    return options.config
+
+
+def _start_of(given: argparse.Namespace) -> Start:
+    members = [f"--initial-cluster={given.members}"] if given.members else []
+    config = _config_of([*members, *given.member_options])
+    authority = FirstAuthority(config, given.ca)
+    requested = [given.restore_id, given.restore_from, given.restore_at, given.restore_series]
+    values = repr([given.release, str(config.initial_cluster), *requested, given.restore_bump_revision])
+    neighbours = Neighbours(config, values)
+    restore = None
+    if given.restore_id:
+        from twistedkv.pod.ledger import Ledger
+        from twistedkv.pod.restore import Request, Restore
+        from twistedkv.server.backup.archive import place_at
+
+        request = Request(
+            id=given.restore_id,
+            place=given.restore_from,
+            at=given.restore_at,
+            series=given.restore_series,
+            bump_revision=given.restore_bump_revision,
+        )
+        # The backups of another cluster may be read-only.
+        ledger = Ledger(place_at(config.backup_dir or request.place), given.release, request.id)
+        restore = Restore(
+            request=request,
+            values=values,
+            pod=given.pod,
+            config=config,
+            ledger=ledger,
+            authority=authority,
+            neighbours=neighbours,
+        )
+    return Start(
+        config=config, invitation=given.invitation, authority=authority, neighbours=neighbours, restore=restore
+    )
