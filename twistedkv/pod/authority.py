@@ -14,7 +14,7 @@ from twistedkv.protocols.tls.contexts import TLSConfig
 
 
 class FirstAuthority:
-    """Copies the CA between a Secret and a pod's volume.
+    """Copies the CA from a Secret to a pod's volume.
 
     Args:
         directory: has the files of the Secret; None if the pod has none.

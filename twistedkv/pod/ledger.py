@@ -22,6 +22,7 @@ class Plan:
 
     values: str  # the pods and the request for which it was made
     moment: list[str]  # the options of `tkv snapshot restore` that name it exactly
+    time_ms: int  # of that moment
     has_authority: bool  # whether the backup has the CA
 
 

@@ -16,6 +16,7 @@ from threading import Thread
 from typing import Final
 
 from twistedkv.app.data.wal import wal_database
+from twistedkv.app.pki.files.directory import Certificates, read_certificate
 from twistedkv.app.pki.files.shared import shared_authority
 from twistedkv.cli.main import run as run_tkv
 from twistedkv.config.options import Config
@@ -32,6 +33,10 @@ from twistedkv.storage.encryption.sources import keyring_of
 
 _RECORD_NAME: Final = "restore-id"  # in the data directory; saves a member with data the look into the ledger
 _LEDGER_TIMEOUT_S: Final = 10.0  # a member with data does not wait longer for its backups
+_CA_ADVICE: Final = (
+    "this backup has no CA, so certificates.caSecret has to name a Secret with the cluster's current one; if that is "
+    "lost, set restore.newCA=true, and invite all clients again"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,6 +48,7 @@ class Request:
     at: str
     series: str
     bump_revision: int
+    accepts_new_ca: bool  # if the backup has no CA
 
 
 class Restore:
@@ -159,11 +165,12 @@ class Restore:
         request, config = self._request, self._config
         self._neighbours.report(f"checking the backups in {request.place}")
         try:
-            time_ms = int(parse_time(request.at, datetime.now(UTC)).timestamp() * 1000) if request.at else None
+            at_ms = int(parse_time(request.at, datetime.now(UTC)).timestamp() * 1000) if request.at else None
             archive = Archive(place_at(request.place), keyring_of(config))
-            with rebuilt(archive, Target(time_ms=time_ms), request.series, config, no_progress) as found:
+            with rebuilt(archive, Target(time_ms=at_ms), request.series, config, no_progress) as found:
                 moment = ["--series", found.restored.series, *found.restored.moment.option.split()]
-                return Plan(self._values, moment, has_authority=bool(found.authority))
+                time_ms = found.restored.moment.time_ms
+                return Plan(self._values, moment, time_ms, has_authority=bool(found.authority))
         except (BackupError, ValueError) as error:
             advice = "The chart's values for the options are restore.at, restore.series and encryption.secret."
             raise SystemExit(f"twistedkv: cannot restore {request.place}: {error}\n{advice}") from error
@@ -171,9 +178,11 @@ class Restore:
     def _restore(self, plan: Plan) -> None:
         request, config = self._request, self._config
         self._neighbours.report(f"restoring {request.place} with {' '.join(plan.moment)}")
+        given_ca = self._given_ca(plan)
         self._authority.uninstall()
         options: dict[str, str | Path | None] = {
             "name": config.name,
+            "ca": given_ca,
             "data-dir": config.data_dir,
             "wal-dir": config.wal_dir,
             "storage": config.storage,
@@ -193,15 +202,40 @@ class Restore:
         try:
             run_tkv(["snapshot", "restore", request.place, *plan.moment, *arguments])  # no other process sees the URL
         except SystemExit as ended:
-            if ended.code:
-                raise
+            if not ended.code:
+                return
+            if given_ca is not None:
+                log(_CA_ADVICE)
+            raise
+
+    def _given_ca(self, plan: Plan) -> Path | None:
+        """The directory with the cluster's CA, if the backup needs one. The restore checks that it is the current CA.
+
+        Raises:
+            SystemExit: clients would be shut out without anybody's consent, or a replaced CA could return.
+        """
+        if plan.has_authority or not self._config.makes_peer_certificates:
+            return None
+        directory = self._authority.directory
+        if not self._request.accepts_new_ca:
+            if directory is None:
+                raise SystemExit(f"twistedkv: {_CA_ADVICE}")
+            return directory
+        if directory is not None and not self._config.standby:
+            begins = read_certificate(Certificates.at(directory).ca).not_valid_before_utc
+            if begins.timestamp() * 1000 < plan.time_ms:
+                raise SystemExit(
+                    f"twistedkv: restore.newCA is set, but the Secret's CA is valid since {begins:%Y-%m-%d %H:%M} UTC, "
+                    "before the backup, so the cluster may have replaced it; remove certificates.caSecret, delete the "
+                    "chart's Secret with the CA, and install again"
+                )
+        return None
 
     def _share_authority(self) -> None:
         """Put the restored CA into the database of a pair, or else the other pod would create a new one."""
         config = self._config
         database = wal_database(config)
         if database is not None and config.makes_peer_certificates:
-            self._authority.install()
             directory = config.own_certificates_directory
             with shared_authority(database, directory, keyring_of(config), now=datetime.now(UTC)):
                 pass

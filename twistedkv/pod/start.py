@@ -137,6 +137,7 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument("--restore-at", default="", help="moment to restore")
     parser.add_argument("--restore-series", default="", help="series to restore")
     parser.add_argument("--restore-bump-revision", type=int, default=0, help="increase of the revision")
+    parser.add_argument("--restore-new-ca", choices=["true", "false"], help="accept another CA than the backup's")
     parser.add_argument("member_options", nargs="*", help="options of the member, after --")
     return parser
 
@@ -166,6 +167,7 @@ def _start_of(given: argparse.Namespace) -> Start:
             at=given.restore_at,
             series=given.restore_series,
             bump_revision=given.restore_bump_revision,
+            accepts_new_ca=given.restore_new_ca == "true",
         )
         # The backups of another cluster may be read-only.
         ledger = Ledger(place_at(config.backup_dir or request.place), given.release, request.id)

@@ -56,6 +56,7 @@ id: {{ include "twistedkv.text" $restore.id }}
 from: {{ $restore.from | default (include "twistedkv.backupPlace" .) | required "set restore.from, backup.bucket or backup.claim to the place of the backups" | quote }}
 at: {{ $restore.at | default "" | quote }}
 series: {{ $restore.series | default "" | quote }}
+new-ca: {{ $restore.newCA | default false | quote }}
 bump-revision: {{ dig "bumpRevision" 1000000000 $restore | include "twistedkv.text" }}
 {{- else if or $restore.from $restore.at $restore.series }}
 {{- fail "set restore.id to a new name for this restore, or remove the other values of restore" }}
