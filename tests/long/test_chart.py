@@ -12,6 +12,7 @@ from datetime import UTC, datetime
 
 from tests import ROOT
 from tests.support.chart import CERT_MANAGER, ChartCase, Pod
+from tests.support.pki import ensure_certificates
 from tests.support.servers.cluster import start_together, until
 from tests.support.servers.processes import ServerFailed
 from tests.support.servers.s3 import PLACE, start_s3
@@ -147,7 +148,8 @@ class ReleaseTests(ChartCase):
         self.uninstall([old])
         (pod,) = self.pods(CLAIM, "--set=members=1,restore.id=monday")
         self.assertIn("restore.newCA", pod.run_to_end().stderr)
-        pods = self.pods(CLAIM, "--set=restore.id=monday,restore.newCA=true")
+        ensure_certificates(self.directory / "fresh")
+        pods = self.pods(CLAIM, "--set=restore.id=monday,restore.newCA=true,certificates.caSecret=fresh")
         start_together(pods)
         self.assert_greeting(pods, "hello")
         self.assertIn("tkv login", pods[1].tkv("user", "invite", "shop"))

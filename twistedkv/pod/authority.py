@@ -5,9 +5,12 @@ from __future__ import annotations
 from datetime import UTC, datetime
 from pathlib import Path
 
-from twistedkv.app.pki.files.directory import Certificates
+from cryptography.hazmat.primitives.asymmetric.rsa import RSAPublicKey
+
+from twistedkv.app.pki.files.directory import Certificates, read_certificate
 from twistedkv.app.pki.files.issuing import ensure_certificates
 from twistedkv.app.pki.files.options import own_files, tls_for_peers, validity_days
+from twistedkv.app.pki.files.signing import BACKDATE
 from twistedkv.config.options import Config
 from twistedkv.privatefiles import make_directory, replace_file
 from twistedkv.protocols.tls.contexts import TLSConfig
@@ -55,6 +58,14 @@ class FirstAuthority:
             directory = config.own_certificates_directory
             ensure_certificates(directory, hosts, now=datetime.now(UTC), days=validity_days(config))
         return TLSConfig(str(own.peer.certificate), str(own.peer.key), str(own.ca.certificate))
+
+
+def created_s(directory: Path) -> float:
+    """When the CA in a directory was created, in seconds since 1970."""
+    certificate = read_certificate(Certificates.at(directory).ca)
+    is_from_helm = isinstance(certificate.public_key(), RSAPublicKey)  # unlike tkv, Helm does not backdate a CA
+    begins = certificate.not_valid_before_utc
+    return (begins if is_from_helm else begins + BACKDATE).timestamp()
 
 
 def _are_equal(own: Path, given: Path) -> bool:

@@ -48,7 +48,7 @@ class Ledger:
             raise BackupError(f"{self._place}/{name} is damaged; choose another restore.id") from error
 
     def save_plan(self, plan: Plan) -> None:
-        """Record the plan. Only the first pod does, and only once."""
+        """Record the plan. Only the first pod does, and only before any pod has finished."""
         self._place.write(self._prefix + _PLAN, [json.dumps(asdict(plan)).encode()])
 
     def finish(self, pod: str) -> None:

@@ -16,12 +16,11 @@ from threading import Thread
 from typing import Final
 
 from twistedkv.app.data.wal import wal_database
-from twistedkv.app.pki.files.directory import Certificates, read_certificate
 from twistedkv.app.pki.files.shared import shared_authority
 from twistedkv.cli.main import run as run_tkv
 from twistedkv.config.options import Config
 from twistedkv.keyspace.timeparse import parse_time
-from twistedkv.pod.authority import FirstAuthority
+from twistedkv.pod.authority import FirstAuthority, created_s
 from twistedkv.pod.ledger import Ledger, Plan
 from twistedkv.pod.neighbours import Neighbours, log
 from twistedkv.privatefiles import replace_file
@@ -96,12 +95,14 @@ class Restore:
         is_unused = len(unfinished) == len(self._restoring)
         if self._pod not in self._restoring:
             return f"{self._first} has to restore the database; see its log"
+        if plan is not None and plan.values != self._values:
+            plan = None  # if no pod has been restored by it, the values may still be corrected
         if plan is None and is_unused:
             if self._pod != self._first:
                 return f"{self._first} has to choose the moment to restore; see its log"
             plan = self._choose()
             self._ledger.save_plan(plan)
-        if plan is None or plan.values != self._values or self._pod not in unfinished:
+        if plan is None or self._pod not in unfinished:
             return (
                 f"no pod has data, and restore.id {self._request.id} was used before; to restore again, choose another "
                 "one, or remove it to begin without data"
@@ -221,14 +222,12 @@ class Restore:
             if directory is None:
                 raise SystemExit(f"twistedkv: {_CA_ADVICE}")
             return directory
-        if directory is not None and not self._config.standby:
-            begins = read_certificate(Certificates.at(directory).ca).not_valid_before_utc
-            if begins.timestamp() * 1000 < plan.time_ms:
-                raise SystemExit(
-                    f"twistedkv: restore.newCA is set, but the Secret's CA is valid since {begins:%Y-%m-%d %H:%M} UTC, "
-                    "before the backup, so the cluster may have replaced it; remove certificates.caSecret, delete the "
-                    "chart's Secret with the CA, and install again"
-                )
+        if directory is not None and not self._config.standby and created_s(directory) * 1000 < plan.time_ms:
+            raise SystemExit(
+                "twistedkv: restore.newCA is set, but the Secret's CA is older than the backup, so the cluster may "
+                "have replaced it; put a new one into certificates.caSecret, or delete the chart's own Secret with the "
+                "CA, and install again"
+            )
         return None
 
     def _share_authority(self) -> None:
