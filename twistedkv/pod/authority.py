@@ -12,7 +12,7 @@ from twistedkv.app.pki.files.issuing import ensure_certificates
 from twistedkv.app.pki.files.options import own_files, tls_for_peers, validity_days
 from twistedkv.app.pki.files.signing import BACKDATE
 from twistedkv.config.options import Config
-from twistedkv.privatefiles import make_directory, replace_file
+from twistedkv.privatefiles import make_directory, replace_file, sync_directory
 from twistedkv.protocols.tls.contexts import TLSConfig
 
 
@@ -27,9 +27,42 @@ class FirstAuthority:
         self.directory = directory
         self._config = config
         self._own = own_files(config)
+        self._provisional = config.own_certificates_directory / "provisional"  # exists until a member uses the copy
 
     def install(self) -> None:
-        """Copy the CA to a volume that has none. The members replace their CA in time, so nothing is overwritten."""
+        """Copy the CA to a volume that has none, and keep it. Nothing is overwritten, because members replace it."""
+        self._copy()
+        if self._provisional.exists():
+            self._provisional.unlink()
+            sync_directory(self._provisional.parent)
+
+    def uninstall(self) -> None:
+        """Make room for another CA on a volume without data. A CA that is not from the Secret may be the last copy."""
+        if not (self._provisional.exists() or self._has_given_key()):
+            return
+        for pair in (*self._own.leaves.values(), self._own.ca):  # the CA's key last, so that this can be repeated
+            pair.certificate.unlink(missing_ok=True)
+            pair.key.unlink(missing_ok=True)
+        self._provisional.unlink(missing_ok=True)
+
+    def peer_files(self) -> TLSConfig:
+        """The files with which a pod without data connects to members. They are created, unless options name them."""
+        config, own = self._config, self._own
+        if not config.makes_peer_certificates:
+            return tls_for_peers(config)
+        if not self._has_given_key():
+            self.uninstall()  # the Secret may have been corrected while the pod has waited
+        if not (own.ca.certificate.exists() or own.ca.key.exists()):
+            make_directory(self._provisional.parent)
+            replace_file(self._provisional, b"")
+            self._copy()
+        if own.ca.certificate.exists() and own.ca.key.exists():
+            hosts = [*config.extra_cert_hosts, *(url.host for url in config.initial_advertise_peer_urls)]
+            directory = config.own_certificates_directory
+            ensure_certificates(directory, hosts, now=datetime.now(UTC), days=validity_days(config))
+        return TLSConfig(str(own.peer.certificate), str(own.peer.key), str(own.ca.certificate))
+
+    def _copy(self) -> None:
         if self.directory is None:
             return
         given, own = Certificates.at(self.directory).ca, self._own.ca
@@ -39,25 +72,8 @@ class FirstAuthority:
         if not own.key.exists() and _are_equal(own.certificate, given.certificate):
             replace_file(own.key, given.key.read_bytes())
 
-    def uninstall(self) -> None:
-        """Make room for the CA of an invitation or a backup, on a volume without data. Any other CA stays."""
-        if self.directory is None or not _are_equal(self._own.ca.key, Certificates.at(self.directory).ca.key):
-            return
-        for pair in (*self._own.leaves.values(), self._own.ca):  # the CA's key last, so that this can be repeated
-            pair.certificate.unlink(missing_ok=True)
-            pair.key.unlink(missing_ok=True)
-
-    def peer_files(self) -> TLSConfig:
-        """The files with which this pod connects to members. They are created, unless the options name them."""
-        config, own = self._config, self._own
-        if not config.makes_peer_certificates:
-            return tls_for_peers(config)
-        self.install()
-        if own.ca.key.exists():
-            hosts = [*config.extra_cert_hosts, *(url.host for url in config.initial_advertise_peer_urls)]
-            directory = config.own_certificates_directory
-            ensure_certificates(directory, hosts, now=datetime.now(UTC), days=validity_days(config))
-        return TLSConfig(str(own.peer.certificate), str(own.peer.key), str(own.ca.certificate))
+    def _has_given_key(self) -> bool:
+        return self.directory is not None and _are_equal(self._own.ca.key, Certificates.at(self.directory).ca.key)
 
 
 def created_s(directory: Path) -> float:

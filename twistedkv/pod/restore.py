@@ -45,6 +45,7 @@ class Request:
     id: str
     place: str
     at: str
+    index: int  # 0 for none
     series: str
     bump_revision: int
     accepts_new_ca: bool  # if the backup has no CA
@@ -168,12 +169,13 @@ class Restore:
         try:
             at_ms = int(parse_time(request.at, datetime.now(UTC)).timestamp() * 1000) if request.at else None
             archive = Archive(place_at(request.place), keyring_of(config))
-            with rebuilt(archive, Target(time_ms=at_ms), request.series, config, no_progress) as found:
+            target = Target(time_ms=at_ms, last=request.index or None)
+            with rebuilt(archive, target, request.series, config, no_progress) as found:
                 moment = ["--series", found.restored.series, *found.restored.moment.option.split()]
                 time_ms = found.restored.moment.time_ms
                 return Plan(self._values, moment, time_ms, has_authority=bool(found.authority))
         except (BackupError, ValueError) as error:
-            advice = "The chart's values for the options are restore.at, restore.series and encryption.secret."
+            advice = "The chart has the values restore.at, restore.index, restore.series and encryption.secret."
             raise SystemExit(f"twistedkv: cannot restore {request.place}: {error}\n{advice}") from error
 
     def _restore(self, plan: Plan) -> None:

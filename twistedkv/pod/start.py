@@ -81,6 +81,7 @@ class Start:
                 case Found():
                     return self._as_listed()
                 case Join(members):
+                    self._authority.install()
                     return [f"--initial-cluster={members}", "--initial-cluster-state=existing"]
                 case Wait(reason):
                     self._neighbours.pause(reason)
@@ -135,6 +136,7 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument("--restore-id", help="make the restore with this ID, unless it was made")
     parser.add_argument("--restore-from", default="", help="directory or bucket with the backups")
     parser.add_argument("--restore-at", default="", help="moment to restore")
+    parser.add_argument("--restore-index", type=int, default=0, help="entry of the log to restore instead")
     parser.add_argument("--restore-series", default="", help="series to restore")
     parser.add_argument("--restore-bump-revision", type=int, default=0, help="increase of the revision")
     parser.add_argument("--restore-new-ca", choices=["true", "false"], help="accept another CA than the backup's")
@@ -152,7 +154,7 @@ def _start_of(given: argparse.Namespace) -> Start:
     members = [f"--initial-cluster={given.members}"] if given.members else []
     config = _config_of([*members, *given.member_options])
     authority = FirstAuthority(config, given.ca)
-    requested = [given.restore_id, given.restore_from, given.restore_at, given.restore_series]
+    requested = [given.restore_id, given.restore_from, given.restore_at, given.restore_index, given.restore_series]
     values = repr([given.release, str(config.initial_cluster), *requested, given.restore_bump_revision])
     neighbours = Neighbours(config, values)
     restore = None
@@ -165,6 +167,7 @@ def _start_of(given: argparse.Namespace) -> Start:
             id=given.restore_id,
             place=given.restore_from,
             at=given.restore_at,
+            index=given.restore_index,
             series=given.restore_series,
             bump_revision=given.restore_bump_revision,
             accepts_new_ca=given.restore_new_ca == "true",

@@ -50,6 +50,7 @@ restore:
   id: ""  # a name for this restore, such as today's date. Each name works only once.
   from: ""  # s3://BUCKET/PREFIX or a mounted directory; by default, backup.bucket or backup.claim
   at: ""  # a time such as 2026-12-17T14:00Z; by default, the newest moment
+  index: 0  # an entry of the log, instead of a time
   series: ""  # needed if the backups have several; see `tkv snapshot list`
   newCA: false  # accepts that clients need new certificates, if the backup has no CA and the old one is lost
   bumpRevision: 1000000000  # protects clients that remember revisions; 0 keeps the history of the keys

@@ -34,6 +34,7 @@ class RenderingTests(SynchronousTestCase):
             ("members", ["--set=members=4"]),
             ("members", [PAIR, "--set=members=5"]),
             ("restore.id", ["--set=backup.claim=backups,restore.at=14:00"]),
+            ("restore.index", ["--set=backup.claim=backups,restore.id=monday,restore.at=14:00,restore.index=7"]),
             ("restore.from", ["--set=restore.id=monday"]),
             ("serviceAccount.create", ["--set=serviceAccount.name=ours,serviceAccount.annotations.role=kv"]),
         ):

@@ -55,10 +55,12 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 id: {{ include "twistedkv.text" $restore.id }}
 from: {{ $restore.from | default (include "twistedkv.backupPlace" .) | required "set restore.from, backup.bucket or backup.claim to the place of the backups" | quote }}
 at: {{ $restore.at | default "" | quote }}
+{{- if and $restore.at $restore.index }}{{ fail "set only one of restore.at and restore.index" }}{{ end }}
+index: {{ $restore.index | default 0 | include "twistedkv.text" }}
 series: {{ $restore.series | default "" | quote }}
 new-ca: {{ $restore.newCA | default false | quote }}
 bump-revision: {{ dig "bumpRevision" 1000000000 $restore | include "twistedkv.text" }}
-{{- else if or $restore.from $restore.at $restore.series }}
+{{- else if or $restore.from $restore.at $restore.index $restore.series }}
 {{- fail "set restore.id to a new name for this restore, or remove the other values of restore" }}
 {{- end }}
 {{- end }}
