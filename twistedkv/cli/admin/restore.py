@@ -117,7 +117,7 @@ def _restore(request: Request, options: Mapping[str, str], *, bump_revision: int
             with progress("Replaying") as report:
                 source = opened.enter_context(rebuilt(archive, target, series, config, report))
             restored = source.restored
-            origin = Origin(archive, restored.series, is_newest=request.target == Target())
+            origin = Origin(archive, restored.series, is_newest=target == Target())
             token = _token_for(token, restored)
         else:
             source = opened.enter_context(request.open_single())

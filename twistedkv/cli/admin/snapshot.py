@@ -370,15 +370,6 @@ def _as_options(flags: Mapping[str, str]) -> dict[str, str]:
     return {name.replace("_", "-"): value for name, value in flags.items() if value} | {"allow-plaintext": "true"}
 
 
-def _time_ms(text: str) -> int:
-    from twistedkv.keyspace.timeparse import parse_time
-
-    try:
-        return int(parse_time(text, datetime.now(UTC)).timestamp() * 1000)
-    except ValueError as error:
-        raise CommandError(f"--at: {error}", Status.BAD_ARGUMENTS) from None
-
-
 @click.command(cls=Command, example="hashkv backup.db")
 @exact_arguments("FILE", "accepts 1 arg(s), received {}", Status.ERROR)
 @click.option("--rev", metavar="REVISION", type=int, default=0, help="Last revision to hash.  [default: all]")
