@@ -15,8 +15,6 @@ from pathlib import Path
 from threading import Thread
 from typing import Final
 
-from twistedkv.app.data.wal import wal_database
-from twistedkv.app.pki.files.shared import shared_authority
 from twistedkv.cli.main import run as run_tkv
 from twistedkv.config.options import Config
 from twistedkv.keyspace.timeparse import parse_time
