@@ -247,5 +247,8 @@ class FakeGrpc:
         self.log.append("go_away")
         self.closing = self.idle
 
+    def interrupt_calls(self) -> None:
+        self.log.append("interrupt_calls")
+
     def lost(self) -> None:
         self.log.append("lost")

@@ -209,3 +209,5 @@ LIST_CERTIFICATES = _retried("Certificates/List", pki.ListRequest, pki.RegisterR
 REVOKE = _once("Certificates/Revoke", pki.RevokeRequest, pki.RegisterResponse, ADMIN)
 ROTATE = _once("Certificates/Rotate", pki.RotateRequest, pki.RegisterResponse, ADMIN)
 ADOPT = _retried("Certificates/Adopt", pki.AdoptRequest, pki.RegisterResponse, ADMIN)
+
+ENDLESS_PATHS = frozenset(each.path for each in (WATCH, LEASE_KEEP_ALIVE, OBSERVE))  # only their client ends them

@@ -48,7 +48,7 @@ from twistedkv.protocols.tls.revocation import RevocationWatch
 from twistedkv.reactor import Reactor
 
 SILENCE_TIMEOUT_S: Final = 10.0  # after accepting, or after the TLS handshake
-STOP_TIMEOUT_S: Final = 1.0  # watches end only then, and a standby waits for the end of this process
+STOP_TIMEOUT_S: Final = 1.0  # for calls in progress; a standby waits for the end of this process
 BACKLOG: Final = 1024
 MAX_CONNECTIONS: Final = 65_536  # of one port; further ones are closed at once
 
@@ -282,6 +282,12 @@ class AcceptedConnection(Protocol):
         else:
             self.transport.abortConnection()
 
+    def interrupt_calls(self) -> None:
+        """End the open gRPC calls with a status that says that the server has stopped."""
+        if self._grpc is not None:
+            self._grpc.interrupt_calls()
+            self._write_batch.mark(self)
+
 
 class HTTPPort:
     """Listens for clients or peers, and keeps track of their connections.
@@ -416,6 +422,7 @@ class HTTPPort:
     def stop(self, timeout_s: float = STOP_TIMEOUT_S) -> Deferred[None]:
         """Stop listening, let open calls end, and close all connections.
 
+        Watches and other calls that never end are told at once to continue elsewhere.
         Fires when all are closed. Connections that are still open after ``timeout_s`` are aborted.
         """
         stopped: Deferred[None] = Deferred()
@@ -444,6 +451,9 @@ class HTTPPort:
     def _abort_connections(self) -> None:
         self._deadline = None
         _log.info("aborting {count} connections", count=len(self._open))
+        with self.write_batch:
+            for connection in list(self._open.values()):
+                connection.interrupt_calls()
         for transport in list(self._open):
             transport.abortConnection()
         self._finish()

@@ -12,7 +12,7 @@ from functools import lru_cache
 from typing import Final, NamedTuple
 
 from twistedkv.errors import Code, InvalidClientVersionError, RPCError
-from twistedkv.pb.methods import Kind
+from twistedkv.pb.methods import ENDLESS_PATHS, Kind
 from twistedkv.protocols.grpc.framing import encode_status_text, parse_timeout
 from twistedkv.protocols.http import TARGET, RequestHead, Route, Site
 from twistedkv.protocols.http2 import frames
@@ -49,7 +49,8 @@ class Request:
     answer_start: bytes = field(init=False)  # length, type and flags of that frame
 
     def __post_init__(self) -> None:
-        self.whole = self.quick = self.method is not None and self.method.kind in _WHOLE_KINDS
+        self.whole = self.method is not None and self.method.kind in _WHOLE_KINDS
+        self.quick = self.whole and self.head.path not in ENDLESS_PATHS  # those are refused while a server stops
         self.answer_block = _answer_block(self.content_type)
         self.answer_start = frames.HEAD.pack(len(self.answer_block) << 8 | frames.HEADERS, frames.END_HEADERS, 0)[:5]
 

@@ -12,7 +12,8 @@ from collections.abc import Callable, Sequence
 from math import inf
 from typing import Final
 
-from twistedkv.errors import Code, KVError, RPCError
+from twistedkv.errors import Code, KVError, RPCError, StoppedError
+from twistedkv.pb.methods import ENDLESS_PATHS
 from twistedkv.protocols.grpc.framing import PREFIX, PREFIX_BYTES, WHOLE, MessageReader, frame_message, frame_messages
 from twistedkv.protocols.grpc.heads import Request, is_grpc, parse_plain, parse_request, trailers, trailers_only
 from twistedkv.protocols.grpc.plain import PlainStream
@@ -385,6 +386,26 @@ class GrpcServerConnection(ServerConnection[Request]):
         for stream in list(self.streams.values()):
             if isinstance(stream, PlainStream):
                 stream.go_away()
+            elif isinstance(stream, GrpcCall):
+                self._end_if_endless(stream)
+
+    def interrupt_calls(self) -> None:
+        """Give the open calls a status, because the connection is about to be aborted."""
+        for stream in list(self.streams.values()):
+            if isinstance(stream, GrpcCall):
+                stream.interrupt(StoppedError())
+
+    def _end_if_endless(self, call: GrpcCall) -> None:
+        """End a call that would outlast the connection, so that its client continues on another one.
+
+        If a connection is lost after a GOAWAY, grpc-go 1.38 reports UNKNOWN, and etcd's client gives up its watches.
+        """
+        if call.head.path not in ENDLESS_PATHS:
+            return
+        if call.queue:  # the status would wait behind messages that the client does not read
+            call.abandon()
+        else:
+            call.interrupt(StoppedError())
 
     def expire(self, now_s: float) -> None:
         """End calls whose deadline has passed."""
@@ -524,7 +545,10 @@ class GrpcServerConnection(ServerConnection[Request]):
             self._set_deadline(call, head.head.timeout_s)
         if self.observer is not None:
             self.observer.started(call)
-        call.begin()
+        if self._draining:  # the client has not seen the GOAWAY yet
+            self._end_if_endless(call)
+        if not call.done:
+            call.begin()
 
     def _set_deadline(self, call: GrpcCall, timeout_s: float) -> None:
         call.deadline_s = deadline_s = self._now_s + timeout_s

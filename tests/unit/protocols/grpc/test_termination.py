@@ -13,6 +13,7 @@ from tests.support.grpcpeers import (
     framed,
     put_bytes,
 )
+from twistedkv.errors import StoppedError
 from twistedkv.protocols.http2 import frames
 from twistedkv.protocols.http2.frames import ErrorCode
 
@@ -147,6 +148,35 @@ class EndTests(SynchronousTestCase):
         self.assertIn(framed(b"done"), client.server.take_output())
         self.assertTrue(client.server.closing)
         self.assertEqual(stream_id, 1)
+
+    def test_go_away_ends_watches(self) -> None:
+        """Open ones and those in transit get UNAVAILABLE, after the GOAWAY, and do not keep the connection open."""
+        client = H2Client()
+        client.open(WATCH)
+        client.pump()
+        client.server.go_away()
+        output = client.server.take_output()
+        self.assertTrue(output.startswith(frames.goaway(frames.MAX_STREAM_ID, ErrorCode.NO_ERROR)))
+        self.assertIn(StoppedError.text.encode(), output)
+        self.assertEqual(client.service.cancelled, client.service.calls)
+        client.open(WATCH)
+        client.server.receive(client.h2.data_to_send(), client.now_s)
+        self.assertIn(StoppedError.text.encode(), client.server.take_output())
+        client.server.receive(frames.ping(b"draining", ack=True), client.now_s)
+        client.server.take_output()
+        self.assertTrue(client.server.closing)
+
+    def test_go_away_resets_a_watch_that_is_not_read(self) -> None:
+        """Its status would never be sent. gRPC's clients report this reset as UNAVAILABLE."""
+        client = H2Client()
+        client.auto_ack = False
+        stream_id = client.open(WATCH)
+        client.pump()
+        client.service.calls[0].send(bytes(100_000))
+        client.pump()
+        client.server.go_away()
+        self.assertIn(frames.rst_stream(stream_id, ErrorCode.REFUSED_STREAM), client.server.take_output())
+        self.assertTrue(client.server.idle)
 
     def test_go_away_ignores_new_streams(self) -> None:
         """After the second GOAWAY new requests are ignored and do not keep the connection open."""

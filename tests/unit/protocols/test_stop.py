@@ -1,0 +1,37 @@
+"""What a client's open calls get when a port stops. Some clients give up if the connection is merely lost."""
+
+from __future__ import annotations
+
+from tests.support.memorycluster import MemoryClusterCase
+from twistedkv.errors import StoppedError
+from twistedkv.pb.methods import LEASE_KEEP_ALIVE, LOCK, OBSERVE, WATCH, Kind
+from twistedkv.protocols.port import STOP_TIMEOUT_S
+from twistedkv.protocols.rpc import ServerMethod
+
+
+class StopTests(MemoryClusterCase):
+    def setUp(self) -> None:
+        super().setUp()
+        for method in (WATCH, LEASE_KEEP_ALIVE, OBSERVE, LOCK):
+            self.cluster.replace(ServerMethod(method, lambda _: None))
+
+    def test_endless_calls(self) -> None:
+        """Watches, keepalives and observers are told at once that the server has stopped."""
+        channel, responses = self.channel(), []
+        for method in (WATCH, LEASE_KEEP_ALIVE, OBSERVE):
+            stream = self.run_now(channel.stream(method))
+            stream.send(method.request())
+            if method.kind is Kind.SERVER_STREAM:
+                stream.half_close()
+            responses.append(self.begin(anext(stream)))
+        self.cluster.shut_down(1)
+        for each in responses:
+            self.failureResultOf(each, StoppedError)
+
+    def test_other_calls(self) -> None:
+        """They may finish, and get the same status when the time is over."""
+        locking = self.begin(self.channel().unary(LOCK, LOCK.request()))
+        self.cluster.shut_down(1)
+        self.assertNoResult(locking)
+        self.cluster.advance(STOP_TIMEOUT_S)
+        self.failureResultOf(locking, StoppedError)
