@@ -9,7 +9,8 @@ from __future__ import annotations
 
 import os
 import stat
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from time import time as wall_time  # noqa: TID251 - it is compared with the time of a file
 from typing import TYPE_CHECKING, Final, Protocol
@@ -127,31 +128,66 @@ class Renewal:
 
 def _save(files: TLSConfig, response: RenewResponse) -> None:
     """Write what the cluster has sent. The CAs come first, because a new certificate says that its holder has them."""
-    import fcntl
-
-    from cryptography import x509
-
-    from twistedkv.protocols.tls.issued import PEM_KEY, with_authorities
+    from twistedkv.protocols.tls.issued import PEM_KEY
 
     if files.trusted_ca_file and os.path.samefile(files.trusted_ca_file, files.cert_file):
         raise ValueError(f"{files.cert_file} also has the CAs; move them to a file of their own")
     # Other programs may use the same files. NFS only locks a file that is open for writing, and may have no locks.
     with open(files.key_file, "r+b" if os.access(files.key_file, os.W_OK) else "rb") as key:
-        with suppress(OSError):
-            fcntl.flock(key, fcntl.LOCK_EX)
+        _lock(key.fileno())
         if files.trusted_ca_file:
-            ours = x509.load_pem_x509_certificates(response.authorities)
-            _replace(files.trusted_ca_file, with_authorities(Path(files.trusted_ca_file).read_bytes(), ours))
+            save_authorities(files.trusted_ca_file, files.cert_file, response.authorities)
         if response.certificate:
             own_key = PEM_KEY.findall(key.read()) if os.path.samefile(files.cert_file, files.key_file) else []
             _replace(files.cert_file, b"".join([response.certificate, *own_key]))
 
 
-def _replace(name: str, content: bytes) -> None:
-    """Replace a file unless it has this content. It keeps its owner and its mode, because a timer may run as root."""
+def save_authorities(ca_file: str, cert_file: str, authorities: bytes) -> None:
+    """Make a CA file trust exactly these CAs of the cluster that has issued ``cert_file``. Other CAs stay.
+
+    Raises:
+        OSError, ValueError: a file cannot be read or written.
+    """
+    from cryptography import x509
+
+    from twistedkv.client.transport import cafile
+
+    sent = x509.load_pem_x509_certificates(authorities)
+    with _locked_directory(Path(ca_file).resolve().parent):  # clients with other keys may share the file
+        trusted = Path(ca_file).read_bytes()
+        ids = cafile.cluster_ids(cert_file, trusted, sent)
+        if len(ids) > 1:  # a single one is known from the certificate
+            _replace(str(cafile.known_file(cert_file)), cafile.encoded_ids(ids), like=ca_file)
+        _replace(ca_file, cafile.updated(trusted, sent, ids))
+
+
+@contextmanager
+def _locked_directory(directory: Path) -> Iterator[None]:
+    with ExitStack() as stack:
+        with suppress(PermissionError):  # a process that may not list the directory can still read the file
+            descriptor = os.open(directory, os.O_RDONLY)
+            stack.callback(os.close, descriptor)
+            _lock(descriptor)
+        yield
+
+
+def _lock(descriptor: int) -> None:
+    """Lock a file until it is closed, if its file system has locks."""
+    import fcntl
+
+    with suppress(OSError):
+        fcntl.flock(descriptor, fcntl.LOCK_EX)
+
+
+def _replace(name: str, content: bytes, like: str = "") -> None:
+    """Replace a file unless it has this content. It keeps its owner and its mode, because a timer may run as root.
+
+    Args:
+        like: the file that has the owner and the mode, if this one may be missing.
+    """
     from twistedkv.privatefiles import replace_file
 
     path = Path(name).resolve()
-    if path.read_bytes() != content:
-        old = path.stat()
+    if not path.exists() or path.read_bytes() != content:
+        old = os.stat(like or path)
         replace_file(path, content, stat.S_IMODE(old.st_mode), (old.st_uid, old.st_gid))

@@ -71,6 +71,27 @@ class RenewalTests(SynchronousTestCase):
         self.assertEqual((self.certificate.read_bytes(), self.ca.read_bytes()), (b"new\n", self.new_ca + added))
         self.assertEqual(self.certificate.stat().st_mode & 0o777, 0o640)
 
+    def test_shared_with_another_cluster(self) -> None:
+        """A CA of the same name stays where it is, through a replacement that ends after the certificate's renewal."""
+        other, old = ensure_certificates(self.home / "other").ca.certificate.read_bytes(), self.ca.read_bytes()
+        renewed = (self.home / "new" / "client.crt").read_bytes()
+        self.ca.write_bytes(other + old + b"# the end")
+        for certificate, authorities in ((b"", old), (renewed, old + self.new_ca), (b"", self.new_ca)):
+            self.answer = RenewResponse(certificate=certificate, authorities=authorities)
+            self.successResultOf(Renewal(self, self.files, self.clock).renew())
+            self.assertEqual(self.ca.read_bytes(), other + authorities + b"# the end")
+
+    def test_list_of_an_earlier_certificate(self) -> None:
+        """The CAs of the cluster whose certificate had this path before are not taken for this cluster's."""
+        old = self.ca.read_bytes()
+        self.answer = RenewResponse(authorities=old + self.new_ca)
+        self.successResultOf(self.renewal.renew())
+        other = ensure_certificates(self.home / "other")
+        self.certificate.write_bytes(other.client.certificate.read_bytes())
+        self.answer = RenewResponse(authorities=other.ca.certificate.read_bytes())
+        self.successResultOf(self.renewal.renew())
+        self.assertEqual(self.ca.read_bytes(), self.answer.authorities + old + self.new_ca)
+
     def test_key_in_the_same_file(self) -> None:
         """A file with both the certificate and the key keeps the key."""
         key = self.key.read_bytes()
@@ -89,8 +110,9 @@ class RenewalTests(SynchronousTestCase):
         """The lock is requested on a writable file, as NFS needs it, and its failure does not prevent the renewal."""
         writable = []
 
-        def flock(file: Any, operation: int) -> None:
-            writable.append(file.writable())
+        def flock(descriptor: int, operation: int) -> None:
+            if os.path.samestat(os.fstat(descriptor), self.key.stat()):
+                writable.append(fcntl.fcntl(descriptor, fcntl.F_GETFL) & os.O_ACCMODE == os.O_RDWR)
             raise OSError(errno.ENOLCK, "no locks available")
 
         self.patch(fcntl, "flock", flock)

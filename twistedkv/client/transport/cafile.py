@@ -1,0 +1,89 @@
+"""Updates the CAs of one cluster in a client's CA file, which may also have those of other clusters.
+
+The name of a CA does not tell its cluster, because all first CAs have the same one. A CA is known to be the cluster's
+if it has signed the client's certificate, or if the cluster has sent it before. While a CA is replaced, the client gets
+its new certificate before the old CA is dropped, so a file beside the certificate keeps the IDs of the CAs' keys.
+"""
+
+from __future__ import annotations
+
+import re
+from base64 import b64decode
+from collections.abc import Collection, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from cryptography import x509
+from cryptography.exceptions import InvalidSignature
+
+from twistedkv.protocols.tls.certificates import key_id
+from twistedkv.protocols.tls.issued import CA_NAME, PEM, is_our_authority
+
+_BLOCK: Final = re.compile(rb"(-----BEGIN CERTIFICATE-----.+?-----END CERTIFICATE-----\r?\n?)", re.DOTALL)
+
+
+def known_file(certificate: str | Path) -> Path:
+    """The file with the key IDs of the CAs that the cluster of this certificate has had."""
+    return Path(f"{certificate}.authorities")
+
+
+def ids_of(authorities: Sequence[x509.Certificate]) -> set[str]:
+    """The IDs of their keys."""
+    return {key_id(each.public_key()) for each in authorities}
+
+
+def authorities_in(trusted: bytes) -> list[x509.Certificate]:
+    """The CAs in a CA file that twistedkv has created, for whichever cluster."""
+    return [each for each in map(_parsed, _BLOCK.findall(trusted)) if each is not None]
+
+
+def issuer_ids(certificate: str | Path, trusted: bytes) -> set[str]:
+    """The key IDs of those CAs of twistedkv in ``trusted`` that have signed the certificate in this file."""
+    found = []
+    for authority in authorities_in(trusted):
+        # Beside a missing file: a wrong key, name of the issuer, or type of key.
+        with suppress(FileNotFoundError, InvalidSignature, ValueError, TypeError):
+            x509.load_pem_x509_certificate(Path(certificate).read_bytes()).verify_directly_issued_by(authority)
+            found.append(authority)
+    return ids_of(found)
+
+
+def cluster_ids(certificate: str | Path, trusted: bytes, sent: Sequence[x509.Certificate]) -> set[str]:
+    """The key IDs of all CAs that are known to belong to the cluster that has just sent some."""
+    certain = ids_of(sent) | issuer_ids(certificate, trusted)
+    try:
+        remembered = set(known_file(certificate).read_text("latin-1").split())
+    except FileNotFoundError:
+        return certain
+    # Without a CA in common, the file was left by a certificate of another cluster.
+    return certain if certain.isdisjoint(remembered) else certain | remembered
+
+
+def encoded_ids(ids: Collection[str]) -> bytes:
+    """The content of :func:`known_file`."""
+    return "".join(f"{each}\n" for each in sorted(ids)).encode("latin-1")
+
+
+def updated(trusted: bytes, sent: Sequence[x509.Certificate], replaced_ids: Collection[str]) -> bytes:
+    """A CA file in which ``sent`` take the place of the CAs with these key IDs. All else stays as and where it is."""
+    kept: list[bytes] = []
+    position = None
+    for part in _BLOCK.split(trusted):
+        authority = _parsed(part)
+        if authority is None or key_id(authority.public_key()) not in replaced_ids:
+            kept.append(part)
+        elif position is None:
+            position = len(kept)
+    kept.insert(position or 0, b"".join(each.public_bytes(PEM) for each in sent))
+    return b"".join(kept)
+
+
+def _parsed(part: bytes) -> x509.Certificate | None:
+    """The CA of twistedkv in a part of a CA file; None if the part is anything else."""
+    with suppress(ValueError):
+        # Others are not parsed, because cryptography objects to some public CAs, whose serial number is 0.
+        if _BLOCK.fullmatch(part) and CA_NAME.encode() in b64decode(part.split(b"-----")[2]):
+            certificate = x509.load_pem_x509_certificate(part)
+            return certificate if is_our_authority(certificate) else None
+    return None
