@@ -12,7 +12,8 @@ from twistedkv.app.pki.files.directory import Certificates, own_key
 from twistedkv.cli.failures import CommandError, Status
 from twistedkv.client.finding.profiles import Profile, profiles_file
 from twistedkv.client.invitations import attempts_in, begin_attempt, name_of, redeem
-from twistedkv.client.transport.renewal import check_file
+from twistedkv.client.transport.cafile import authorities_in, ids_of, issuer_ids
+from twistedkv.client.transport.renewal import check_file, save_authorities
 from twistedkv.config.invitations import Token
 from twistedkv.config.redaction import TOKEN_PREFIX
 from twistedkv.pb.certificates_pb2 import Invitation, RedeemRequest
@@ -48,19 +49,39 @@ def _has_token(name: str) -> bool:
     return False
 
 
+def pinned_ids(invitation: Invitation) -> set[str]:
+    """The key IDs of the CAs of the cluster that has issued the invitation."""
+    return {pin.hex() for pin in invitation.pins}
+
+
+def _has_other_files(home: Path, invitation: Invitation) -> bool:
+    """Whether a login would overwrite more than what an unfinished login, or one with the same token, has left."""
+    files, attempts = Certificates.at(home), attempts_in(home)
+    if not attempts:
+        return any(each.exists() for each in (files.ca.certificate, files.client.certificate, files.client.key))
+    if not files.ca.certificate.exists():  # a login saves it before the certificate
+        return files.client.certificate.exists()
+    trusted = files.ca.certificate.read_bytes()
+    if not files.client.certificate.exists():
+        return ids_of(authorities_in(trusted)).isdisjoint(pinned_ids(invitation))
+    is_from_cluster = not issuer_ids(files.client.certificate, trusted).isdisjoint(pinned_ids(invitation))
+    return not (is_from_cluster and name_of(invitation) in attempts)
+
+
 async def accept(invitation: Invitation, directory: str | None, reactor: Reactor) -> Profile:
     """Create a key, and get its certificate. A second attempt with the same token finds the key of the first one."""
     name = name_of(invitation)
     home = Path(directory).absolute() if directory else profiles_file().parent / "pki" / name
-    files, attempts = Certificates.at(home), attempts_in(home)
-    precious = [files.client.certificate] if attempts else [files.ca.certificate, files.client.key]
-    if name not in attempts and any(each.exists() for each in precious):
+    files = Certificates.at(home)
+    if _has_other_files(home, invitation):
         raise CommandError(f"{home} already has certificates; remove them, or choose another --directory", Status.IO)
     make_directory(home)
     begin_attempt(invitation, home, [files.client.key])
     request = RedeemRequest(requests=[signing_request(own_key(files.client))])
     response = await redeem(invitation, request, home, reactor)
-    replace_file(files.ca.certificate, response.authorities)
+    if not files.ca.certificate.exists():
+        replace_file(files.ca.certificate, response.authorities)
+    save_authorities(str(files.ca.certificate), str(files.client.certificate), response.authorities)
     replace_file(files.client.certificate, response.certificates[0])
     replace_file(check_file(files.client.certificate), b"")
     return Profile(

@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Sequence
 from pathlib import Path
+from urllib.parse import urlsplit
 
 import click
 
 from twistedkv.cli.admin.certs import load_certificates, subject_text
 from twistedkv.cli.command import Command, Group, settings
-from twistedkv.cli.connections.invited import accept, invitation_in
+from twistedkv.cli.connections.invited import accept, invitation_in, pinned_ids
+from twistedkv.cli.connections.sameness import authority_ids_of, check_replaceable
 from twistedkv.cli.connections.target import ask_password_command, get_profile, load_profiles, save_profiles
 from twistedkv.cli.failures import CommandError, Status, as_command_error
 from twistedkv.cli.options import Settings
@@ -19,7 +22,7 @@ from twistedkv.client import methods
 from twistedkv.client.finding.profiles import LOCAL, Profile
 from twistedkv.client.finding.target import overriding_variables, use_own_certificates
 from twistedkv.client.transport.channel import Channel
-from twistedkv.client.transport.endpoints import ConnectError, Endpoint
+from twistedkv.client.transport.endpoints import LOOPBACK_HOSTS, ConnectError, Endpoint
 from twistedkv.errors import AuthFailedError, Code, KVError, PermissionDeniedError, UserEmptyError, UserNotFoundError
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.reactor import Reactor
@@ -40,6 +43,8 @@ def login(urls: tuple[str, ...], directory: str | None, password_command: str) -
 
     With URLs, connects to the cluster, and prompts for missing certificates and credentials unless options such as
     --cacert and --user specify them. The connection is saved under the host name, or under --profile.
+
+    The profile of another cluster is never replaced: choose another --profile, or remove it first.
 
     The file with the saved connections is readable only by you. It contains the password, unless you use
     --password-command.
@@ -62,19 +67,32 @@ def login(urls: tuple[str, ...], directory: str | None, password_command: str) -
         raise CommandError(f"{LOCAL!r} is reserved for the member on this machine; use another --profile")
     profiles = load_profiles()
     if invitation:
-        profiles.saved[name] = run_reactor(lambda: accept(invitation, directory, reactor), reactor)
-        outcome = f"Logged in as {invitation.name}, with the files in {Path(profiles.saved[name].cert).parent}"
+        check_replaceable(profiles, name, invitation.endpoints, pinned_ids(invitation))  # before the token is used up
+        new = run_reactor(lambda: accept(invitation, directory, reactor), reactor)
+        endpoints = [*invitation.endpoints, *new.endpoints]
+        authority_ids = pinned_ids(invitation)
+        outcome = f"Logged in as {invitation.name}, with the files in {Path(new.cert).parent}"
     elif directory:
         raise CommandError("--directory requires a token from `tkv user invite`", Status.BAD_ARGUMENTS)
     else:
         attempt = _Login(chosen, urls, password_command)
         members = run_reactor(lambda: attempt.run(reactor), reactor)
-        profiles.saved[name] = attempt.profile()
-        outcome = f"Connected to a cluster of {f'{members} members' if members != 1 else 'one member'}"
+        new = attempt.profile()
+        endpoints = [*new.endpoints, *_public_urls(members)]
+        authority_ids = authority_ids_of(new)
+        outcome = f"Connected to a cluster of {f'{len(members)} members' if len(members) != 1 else 'one member'}"
+    profiles = load_profiles()  # another login may have ended meanwhile
+    check_replaceable(profiles, name, endpoints, authority_ids)
+    profiles.saved[name] = new
     profiles.current = name
     save_profiles(profiles)
     click.echo(f"{outcome}. Saved as profile {name}, which is now the default.")
     _report_variables()
+
+
+def _public_urls(members: Sequence[pb.Member]) -> list[str]:
+    """The members' client URLs, without those on loopback, which would mean another server on this machine."""
+    return [url for each in members for url in each.clientURLs if urlsplit(url).hostname not in (*LOOPBACK_HOSTS, None)]
 
 
 class _Login:
@@ -102,8 +120,8 @@ class _Login:
             insecure_skip_tls_verify=chosen.insecure_skip_tls_verify,
         )
 
-    async def run(self, reactor: Reactor) -> int:
-        """Connect, and return the number of members."""
+    async def run(self, reactor: Reactor) -> Sequence[pb.Member]:
+        """Connect, and return the members."""
         while True:
             user, self._chosen.user = self._chosen.user, ""  # first find out whether authentication is enabled
             channel = open_channel(self._chosen, reactor, patient=False)
@@ -111,7 +129,7 @@ class _Login:
             try:
                 await self._log_in(channel)
                 async with open_channel(self._chosen, reactor) as channel_of_user:
-                    return len((await channel_of_user.unary(methods.MEMBER_LIST, pb.MemberListRequest())).members)
+                    return (await channel_of_user.unary(methods.MEMBER_LIST, pb.MemberListRequest())).members
             except ConnectError as error:
                 self._prompt_for(error)
             finally:

@@ -1,0 +1,60 @@
+"""Keeps ``login`` from replacing the profile of another cluster.
+
+Neither sign is enough alone: clusters can share a CA, and a tunnel or a test puts one after another at one address.
+The cluster ID is no sign, because all members that run alone with the default peer URL have the same one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+from contextlib import suppress
+from pathlib import Path
+
+from twistedkv.cli.failures import CommandError, Status
+from twistedkv.client.finding.profiles import Profile, Profiles
+from twistedkv.client.transport.cafile import authorities_in, ids_of, issuer_ids
+from twistedkv.client.transport.endpoints import LOOPBACK_HOSTS, Endpoint
+
+
+def check_replaceable(profiles: Profiles, name: str, endpoints: Iterable[str], authority_ids: Collection[str]) -> None:
+    """Raise a CommandError unless the profile of this name is missing, or is for the cluster that is described.
+
+    Args:
+        endpoints: where the cluster is reached.
+        authority_ids: the key IDs of its CAs; empty if they are unknown.
+    """
+    old = profiles.saved.get(name)
+    if old is None:
+        return
+    old_ids = authority_ids_of(old)
+    if _addresses(old.endpoints).isdisjoint(_addresses(endpoints)):
+        difference = f"at {','.join(old.endpoints)}"
+    elif old_ids and authority_ids and old_ids.isdisjoint(authority_ids):
+        difference = f"with another CA, in {old.cacert}"
+    else:
+        return
+    raise CommandError(
+        f"the profile {name} is for a cluster {difference}; add --profile=NAME to keep both, or run "
+        f"`tkv profile remove {name}` first",
+        Status.BAD_ARGUMENTS,
+    )
+
+
+def authority_ids_of(profile: Profile) -> set[str]:
+    """The key IDs of the CAs of twistedkv that a profile uses; empty if it has none, or its files are gone."""
+    try:
+        trusted = Path(profile.cacert).read_bytes()
+        own = issuer_ids(profile.cert, trusted) if profile.cert else set()
+    except OSError:
+        return set()
+    return own or ids_of(authorities_in(trusted))  # a shared file also has the CAs of other clusters
+
+
+def _addresses(endpoints: Iterable[str]) -> set[str]:
+    found = set()
+    for text in endpoints:
+        with suppress(ValueError):  # a member can advertise anything
+            endpoint = Endpoint.parse(text)
+            host = "localhost" if endpoint.host in LOOPBACK_HOSTS else endpoint.host.lower()
+            found.add(endpoint.socket or f"{host}:{endpoint.port}")
+    return found
