@@ -41,6 +41,7 @@ class Token:
 
     invitation: Invitation = field(repr=False)
     is_replica: bool = False  # the line that was read has --replica
+    wants_vote: bool = False  # the member's options have an explicit --replica=false
 
     @property
     def text(self) -> str:

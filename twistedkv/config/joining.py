@@ -16,7 +16,12 @@ REPLICA_SUFFIX: Final = "@replica"
 
 def replica_name(name: str) -> str:
     """The name under which a replica with this ``--name`` is listed."""
-    return name.removesuffix(REPLICA_SUFFIX) + REPLICA_SUFFIX
+    return plain_name(name) + REPLICA_SUFFIX
+
+
+def plain_name(name: str) -> str:
+    """The ``--name`` of a member that is listed under this name."""
+    return name.removesuffix(REPLICA_SUFFIX)
 
 
 def is_replica(name: str, is_learner: bool) -> bool:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Iterable, Mapping
+from dataclasses import replace
 from importlib.util import find_spec
 from pathlib import Path
 from ssl import TLSVersion
@@ -71,6 +72,8 @@ def load_config(flags: Mapping[str, str], environment: Mapping[str, str]) -> Con
     if not rotates and (rotation := settings.pop("log-rotation-config-json", None)):  # etcd does not parse it then
         _log.warn("{source} has no effect without --enable-log-rotation", source=rotation.source)
     config = _resolve(_with_address(_with_invitation(settings)))
+    if config.join and "replica" in settings and not config.replica:
+        config = replace(config, join=replace(config.join, wants_vote=True))
     # Earlier images named their volume by a flag, which overrode the variables and the file.
     volume = environment.get(f"{DEFAULT_PREFIX}DATA_DIR")
     if volume and "data-dir" not in flags and _has_data(volume) and not _has_data(config.data_dir):

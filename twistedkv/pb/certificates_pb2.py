@@ -25,15 +25,15 @@ _sym_db = _symbol_database.Default()
 from twistedkv.pb import rpc_pb2 as twistedkv_dot_pb_dot_rpc__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1ftwistedkv/pb/certificates.proto\x12\ttwistedkv\x1a\x16twistedkv/pb/rpc.proto\"v\n\tAuthority\x12\x14\n\x0c\x63\x65rtificates\x18\x01 \x03(\x0c\x12\x1f\n\x05stage\x18\x02 \x01(\x0e\x32\x10.twistedkv.Stage\x12\r\n\x05since\x18\x03 \x01(\x03\x12\x10\n\x08\x66inishes\x18\x04 \x01(\x08\x12\x11\n\tis_forced\x18\x05 \x01(\x08\"\xf6\x01\n\x06Issued\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\"\n\x03use\x18\x03 \x01(\x0e\x32\x15.twistedkv.Issued.Use\x12\x0e\n\x06issuer\x18\x04 \x01(\t\x12\x0f\n\x07\x65xpires\x18\x05 \x01(\x03\x12\x0e\n\x06member\x18\x06 \x01(\x04\x12\x12\n\nis_revoked\x18\x07 \x01(\x08\x12\x13\n\x0bredeemed_by\x18\x08 \x01(\t\"S\n\x03Use\x12\n\n\x06\x43LIENT\x10\x00\x12\n\n\x06SERVER\x10\x01\x12\x08\n\x04PEER\x10\x02\x12\x13\n\x0fUSER_INVITATION\x10\x03\x12\x15\n\x11MEMBER_INVITATION\x10\x04\"o\n\x08Progress\x12\x0e\n\x06member\x18\x01 \x01(\x04\x12\x11\n\tauthority\x18\x02 \x01(\t\x12\x1f\n\x05stage\x18\x03 \x01(\x0e\x32\x10.twistedkv.Stage\x12\x0c\n\x04keys\x18\x04 \x03(\t\x12\x11\n\tconnected\x18\x05 \x03(\t\"\xb1\x01\n\x06Record\x12\x0f\n\x07version\x18\x01 \x01(\x04\x12)\n\tauthority\x18\x02 \x01(\x0b\x32\x14.twistedkv.AuthorityH\x00\x12#\n\x06issued\x18\x03 \x01(\x0b\x32\x11.twistedkv.IssuedH\x00\x12\'\n\x08progress\x18\x04 \x01(\x0b\x32\x13.twistedkv.ProgressH\x00\x12\x12\n\nis_deleted\x18\x05 \x01(\x08\x42\t\n\x07\x63ontent\",\n\x06\x43hange\x12\"\n\x07records\x18\x01 \x03(\x0b\x32\x11.twistedkv.Record\"]\n\rInviteRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x11\n\tis_member\x18\x02 \x01(\x08\x12\x12\n\npublic_key\x18\x03 \x01(\x0c\x12\x17\n\x0f\x61llows_loopback\x18\x04 \x01(\x08\"s\n\nInvitation\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x11\n\tis_member\x18\x02 \x01(\x08\x12\x11\n\tendpoints\x18\x03 \x03(\t\x12\x0c\n\x04pins\x18\x04 \x03(\x0c\x12\x13\n\x0b\x63\x65rtificate\x18\x05 \x01(\x0c\x12\x0e\n\x06secret\x18\x06 \x01(\x0c\"i\n\x0eInviteResponse\x12,\n\x06header\x18\x01 \x01(\x0b\x32\x1c.etcdserverpb.ResponseHeader\x12)\n\ninvitation\x18\x02 \x01(\x0b\x32\x15.twistedkv.Invitation\"C\n\rRedeemRequest\x12\x10\n\x08requests\x18\x01 \x03(\x0c\x12\r\n\x05hosts\x18\x02 \x03(\t\x12\x11\n\tpeer_urls\x18\x03 \x03(\t\"\xa7\x01\n\x0eRedeemResponse\x12,\n\x06header\x18\x01 \x01(\x0b\x32\x1c.etcdserverpb.ResponseHeader\x12\x14\n\x0c\x63\x65rtificates\x18\x02 \x03(\x0c\x12\x13\n\x0b\x61uthorities\x18\x03 \x01(\x0c\x12\x13\n\x0b\x63lient_urls\x18\x04 \x03(\t\x12\x11\n\tpeer_urls\x18\x05 \x03(\t\x12\x14\n\x0cmax_learners\x18\x06 \x01(\x04\"!\n\x0cRenewRequest\x12\x11\n\tis_forced\x18\x01 \x01(\x08\"g\n\rRenewResponse\x12,\n\x06header\x18\x01 \x01(\x0b\x32\x1c.etcdserverpb.ResponseHeader\x12\x13\n\x0b\x63\x65rtificate\x18\x02 \x01(\x0c\x12\x13\n\x0b\x61uthorities\x18\x03 \x01(\x0c\"\r\n\x0bListRequest\"2\n\rRevokeRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x13\n\x0b\x63\x65rtificate\x18\x02 \x01(\x0c\"4\n\rRotateRequest\x12\x10\n\x08\x66inishes\x18\x01 \x01(\x08\x12\x11\n\tis_forced\x18\x02 \x01(\x08\"#\n\x0c\x41\x64optRequest\x12\x13\n\x0bprivate_key\x18\x01 \x01(\x0c\"\xb4\x01\n\x10RegisterResponse\x12,\n\x06header\x18\x01 \x01(\x0b\x32\x1c.etcdserverpb.ResponseHeader\x12\'\n\tauthority\x18\x02 \x01(\x0b\x32\x14.twistedkv.Authority\x12!\n\x06issued\x18\x03 \x03(\x0b\x32\x11.twistedkv.Issued\x12\x13\n\x0bwaiting_for\x18\x04 \x03(\t\x12\x11\n\toutsiders\x18\x05 \x03(\t*;\n\x05Stage\x12\n\n\x06STEADY\x10\x00\x12\x0c\n\x08TRUSTING\x10\x01\x12\x0b\n\x07\x43LIENTS\x10\x02\x12\x0b\n\x07SERVERS\x10\x03\x32\xc6\x03\n\x0c\x43\x65rtificates\x12=\n\x06Invite\x12\x18.twistedkv.InviteRequest\x1a\x19.twistedkv.InviteResponse\x12=\n\x06Redeem\x12\x18.twistedkv.RedeemRequest\x1a\x19.twistedkv.RedeemResponse\x12:\n\x05Renew\x12\x17.twistedkv.RenewRequest\x1a\x18.twistedkv.RenewResponse\x12;\n\x04List\x12\x16.twistedkv.ListRequest\x1a\x1b.twistedkv.RegisterResponse\x12?\n\x06Revoke\x12\x18.twistedkv.RevokeRequest\x1a\x1b.twistedkv.RegisterResponse\x12?\n\x06Rotate\x12\x18.twistedkv.RotateRequest\x1a\x1b.twistedkv.RegisterResponse\x12=\n\x05\x41\x64opt\x12\x17.twistedkv.AdoptRequest\x1a\x1b.twistedkv.RegisterResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1ftwistedkv/pb/certificates.proto\x12\ttwistedkv\x1a\x16twistedkv/pb/rpc.proto\"v\n\tAuthority\x12\x14\n\x0c\x63\x65rtificates\x18\x01 \x03(\x0c\x12\x1f\n\x05stage\x18\x02 \x01(\x0e\x32\x10.twistedkv.Stage\x12\r\n\x05since\x18\x03 \x01(\x03\x12\x10\n\x08\x66inishes\x18\x04 \x01(\x08\x12\x11\n\tis_forced\x18\x05 \x01(\x08\"\xf6\x01\n\x06Issued\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\"\n\x03use\x18\x03 \x01(\x0e\x32\x15.twistedkv.Issued.Use\x12\x0e\n\x06issuer\x18\x04 \x01(\t\x12\x0f\n\x07\x65xpires\x18\x05 \x01(\x03\x12\x0e\n\x06member\x18\x06 \x01(\x04\x12\x12\n\nis_revoked\x18\x07 \x01(\x08\x12\x13\n\x0bredeemed_by\x18\x08 \x01(\t\"S\n\x03Use\x12\n\n\x06\x43LIENT\x10\x00\x12\n\n\x06SERVER\x10\x01\x12\x08\n\x04PEER\x10\x02\x12\x13\n\x0fUSER_INVITATION\x10\x03\x12\x15\n\x11MEMBER_INVITATION\x10\x04\"o\n\x08Progress\x12\x0e\n\x06member\x18\x01 \x01(\x04\x12\x11\n\tauthority\x18\x02 \x01(\t\x12\x1f\n\x05stage\x18\x03 \x01(\x0e\x32\x10.twistedkv.Stage\x12\x0c\n\x04keys\x18\x04 \x03(\t\x12\x11\n\tconnected\x18\x05 \x03(\t\"\xb1\x01\n\x06Record\x12\x0f\n\x07version\x18\x01 \x01(\x04\x12)\n\tauthority\x18\x02 \x01(\x0b\x32\x14.twistedkv.AuthorityH\x00\x12#\n\x06issued\x18\x03 \x01(\x0b\x32\x11.twistedkv.IssuedH\x00\x12\'\n\x08progress\x18\x04 \x01(\x0b\x32\x13.twistedkv.ProgressH\x00\x12\x12\n\nis_deleted\x18\x05 \x01(\x08\x42\t\n\x07\x63ontent\",\n\x06\x43hange\x12\"\n\x07records\x18\x01 \x03(\x0b\x32\x11.twistedkv.Record\"]\n\rInviteRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x11\n\tis_member\x18\x02 \x01(\x08\x12\x12\n\npublic_key\x18\x03 \x01(\x0c\x12\x17\n\x0f\x61llows_loopback\x18\x04 \x01(\x08\"\x87\x01\n\nInvitation\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x11\n\tis_member\x18\x02 \x01(\x08\x12\x11\n\tendpoints\x18\x03 \x03(\t\x12\x0c\n\x04pins\x18\x04 \x03(\x0c\x12\x13\n\x0b\x63\x65rtificate\x18\x05 \x01(\x0c\x12\x0e\n\x06secret\x18\x06 \x01(\x0c\x12\x12\n\nis_replica\x18( \x01(\x08\"i\n\x0eInviteResponse\x12,\n\x06header\x18\x01 \x01(\x0b\x32\x1c.etcdserverpb.ResponseHeader\x12)\n\ninvitation\x18\x02 \x01(\x0b\x32\x15.twistedkv.Invitation\"C\n\rRedeemRequest\x12\x10\n\x08requests\x18\x01 \x03(\x0c\x12\r\n\x05hosts\x18\x02 \x03(\t\x12\x11\n\tpeer_urls\x18\x03 \x03(\t\"\xa7\x01\n\x0eRedeemResponse\x12,\n\x06header\x18\x01 \x01(\x0b\x32\x1c.etcdserverpb.ResponseHeader\x12\x14\n\x0c\x63\x65rtificates\x18\x02 \x03(\x0c\x12\x13\n\x0b\x61uthorities\x18\x03 \x01(\x0c\x12\x13\n\x0b\x63lient_urls\x18\x04 \x03(\t\x12\x11\n\tpeer_urls\x18\x05 \x03(\t\x12\x14\n\x0cmax_learners\x18\x06 \x01(\x04\"!\n\x0cRenewRequest\x12\x11\n\tis_forced\x18\x01 \x01(\x08\"g\n\rRenewResponse\x12,\n\x06header\x18\x01 \x01(\x0b\x32\x1c.etcdserverpb.ResponseHeader\x12\x13\n\x0b\x63\x65rtificate\x18\x02 \x01(\x0c\x12\x13\n\x0b\x61uthorities\x18\x03 \x01(\x0c\"\r\n\x0bListRequest\"2\n\rRevokeRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x13\n\x0b\x63\x65rtificate\x18\x02 \x01(\x0c\"4\n\rRotateRequest\x12\x10\n\x08\x66inishes\x18\x01 \x01(\x08\x12\x11\n\tis_forced\x18\x02 \x01(\x08\"#\n\x0c\x41\x64optRequest\x12\x13\n\x0bprivate_key\x18\x01 \x01(\x0c\"\xb4\x01\n\x10RegisterResponse\x12,\n\x06header\x18\x01 \x01(\x0b\x32\x1c.etcdserverpb.ResponseHeader\x12\'\n\tauthority\x18\x02 \x01(\x0b\x32\x14.twistedkv.Authority\x12!\n\x06issued\x18\x03 \x03(\x0b\x32\x11.twistedkv.Issued\x12\x13\n\x0bwaiting_for\x18\x04 \x03(\t\x12\x11\n\toutsiders\x18\x05 \x03(\t*;\n\x05Stage\x12\n\n\x06STEADY\x10\x00\x12\x0c\n\x08TRUSTING\x10\x01\x12\x0b\n\x07\x43LIENTS\x10\x02\x12\x0b\n\x07SERVERS\x10\x03\x32\xc6\x03\n\x0c\x43\x65rtificates\x12=\n\x06Invite\x12\x18.twistedkv.InviteRequest\x1a\x19.twistedkv.InviteResponse\x12=\n\x06Redeem\x12\x18.twistedkv.RedeemRequest\x1a\x19.twistedkv.RedeemResponse\x12:\n\x05Renew\x12\x17.twistedkv.RenewRequest\x1a\x18.twistedkv.RenewResponse\x12;\n\x04List\x12\x16.twistedkv.ListRequest\x1a\x1b.twistedkv.RegisterResponse\x12?\n\x06Revoke\x12\x18.twistedkv.RevokeRequest\x1a\x1b.twistedkv.RegisterResponse\x12?\n\x06Rotate\x12\x18.twistedkv.RotateRequest\x1a\x1b.twistedkv.RegisterResponse\x12=\n\x05\x41\x64opt\x12\x17.twistedkv.AdoptRequest\x1a\x1b.twistedkv.RegisterResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'twistedkv.pb.certificates_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_STAGE']._serialized_start=1817
-  _globals['_STAGE']._serialized_end=1876
+  _globals['_STAGE']._serialized_start=1838
+  _globals['_STAGE']._serialized_end=1897
   _globals['_AUTHORITY']._serialized_start=70
   _globals['_AUTHORITY']._serialized_end=188
   _globals['_ISSUED']._serialized_start=191
@@ -48,28 +48,28 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_CHANGE']._serialized_end=776
   _globals['_INVITEREQUEST']._serialized_start=778
   _globals['_INVITEREQUEST']._serialized_end=871
-  _globals['_INVITATION']._serialized_start=873
-  _globals['_INVITATION']._serialized_end=988
-  _globals['_INVITERESPONSE']._serialized_start=990
-  _globals['_INVITERESPONSE']._serialized_end=1095
-  _globals['_REDEEMREQUEST']._serialized_start=1097
-  _globals['_REDEEMREQUEST']._serialized_end=1164
-  _globals['_REDEEMRESPONSE']._serialized_start=1167
-  _globals['_REDEEMRESPONSE']._serialized_end=1334
-  _globals['_RENEWREQUEST']._serialized_start=1336
-  _globals['_RENEWREQUEST']._serialized_end=1369
-  _globals['_RENEWRESPONSE']._serialized_start=1371
-  _globals['_RENEWRESPONSE']._serialized_end=1474
-  _globals['_LISTREQUEST']._serialized_start=1476
-  _globals['_LISTREQUEST']._serialized_end=1489
-  _globals['_REVOKEREQUEST']._serialized_start=1491
-  _globals['_REVOKEREQUEST']._serialized_end=1541
-  _globals['_ROTATEREQUEST']._serialized_start=1543
-  _globals['_ROTATEREQUEST']._serialized_end=1595
-  _globals['_ADOPTREQUEST']._serialized_start=1597
-  _globals['_ADOPTREQUEST']._serialized_end=1632
-  _globals['_REGISTERRESPONSE']._serialized_start=1635
-  _globals['_REGISTERRESPONSE']._serialized_end=1815
-  _globals['_CERTIFICATES']._serialized_start=1879
-  _globals['_CERTIFICATES']._serialized_end=2333
+  _globals['_INVITATION']._serialized_start=874
+  _globals['_INVITATION']._serialized_end=1009
+  _globals['_INVITERESPONSE']._serialized_start=1011
+  _globals['_INVITERESPONSE']._serialized_end=1116
+  _globals['_REDEEMREQUEST']._serialized_start=1118
+  _globals['_REDEEMREQUEST']._serialized_end=1185
+  _globals['_REDEEMRESPONSE']._serialized_start=1188
+  _globals['_REDEEMRESPONSE']._serialized_end=1355
+  _globals['_RENEWREQUEST']._serialized_start=1357
+  _globals['_RENEWREQUEST']._serialized_end=1390
+  _globals['_RENEWRESPONSE']._serialized_start=1392
+  _globals['_RENEWRESPONSE']._serialized_end=1495
+  _globals['_LISTREQUEST']._serialized_start=1497
+  _globals['_LISTREQUEST']._serialized_end=1510
+  _globals['_REVOKEREQUEST']._serialized_start=1512
+  _globals['_REVOKEREQUEST']._serialized_end=1562
+  _globals['_ROTATEREQUEST']._serialized_start=1564
+  _globals['_ROTATEREQUEST']._serialized_end=1616
+  _globals['_ADOPTREQUEST']._serialized_start=1618
+  _globals['_ADOPTREQUEST']._serialized_end=1653
+  _globals['_REGISTERRESPONSE']._serialized_start=1656
+  _globals['_REGISTERRESPONSE']._serialized_end=1836
+  _globals['_CERTIFICATES']._serialized_start=1900
+  _globals['_CERTIFICATES']._serialized_end=2354
 # @@protoc_insertion_point(module_scope)

@@ -112,20 +112,22 @@ class InviteRequest(_message.Message):
     def __init__(self, name: _Optional[str] = ..., is_member: _Optional[bool] = ..., public_key: _Optional[bytes] = ..., allows_loopback: _Optional[bool] = ...) -> None: ...
 
 class Invitation(_message.Message):
-    __slots__ = ("name", "is_member", "endpoints", "pins", "certificate", "secret")
+    __slots__ = ("name", "is_member", "endpoints", "pins", "certificate", "secret", "is_replica")
     NAME_FIELD_NUMBER: _ClassVar[int]
     IS_MEMBER_FIELD_NUMBER: _ClassVar[int]
     ENDPOINTS_FIELD_NUMBER: _ClassVar[int]
     PINS_FIELD_NUMBER: _ClassVar[int]
     CERTIFICATE_FIELD_NUMBER: _ClassVar[int]
     SECRET_FIELD_NUMBER: _ClassVar[int]
+    IS_REPLICA_FIELD_NUMBER: _ClassVar[int]
     name: str
     is_member: bool
     endpoints: _containers.RepeatedScalarFieldContainer[str]
     pins: _containers.RepeatedScalarFieldContainer[bytes]
     certificate: bytes
     secret: bytes
-    def __init__(self, name: _Optional[str] = ..., is_member: _Optional[bool] = ..., endpoints: _Optional[_Iterable[str]] = ..., pins: _Optional[_Iterable[bytes]] = ..., certificate: _Optional[bytes] = ..., secret: _Optional[bytes] = ...) -> None: ...
+    is_replica: bool
+    def __init__(self, name: _Optional[str] = ..., is_member: _Optional[bool] = ..., endpoints: _Optional[_Iterable[str]] = ..., pins: _Optional[_Iterable[bytes]] = ..., certificate: _Optional[bytes] = ..., secret: _Optional[bytes] = ..., is_replica: _Optional[bool] = ...) -> None: ...
 
 class InviteResponse(_message.Message):
     __slots__ = ("header", "invitation")

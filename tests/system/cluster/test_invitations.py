@@ -181,7 +181,7 @@ class JoinTests(_Case):
             self.assert_secret(token)
 
     def test_replica(self) -> None:
-        """A replica whose line is in a file serves clients and stays a learner, until it starts without --replica."""
+        """A replica whose line is in a file serves clients. It votes only after an explicit --replica=false."""
         self.found()
         line = self.directory / "line"
         line.write_text(self.admin("member", "invite", "r", "--local", "--replica"))
@@ -191,8 +191,29 @@ class JoinTests(_Case):
         self.tkv(f"--endpoints=https://{replica.address}", *_flags(replica.pki), "put", "k", "v")
         self.assertEqual(self.learners(), {"a": False, "r@replica": True})
         line.write_text(line.read_text().replace("--replica", ""))
+        (replica.pki / "replica").unlink()  # the token alone has to do
         replica.restart()
+        self.assertEqual(self.learners(), {"a": False, "r": True})
+        replica.stop()
+        self.member("r", f"--join={line}", "--replica=false").start()
         self.assertEqual(self.learners(), {"a": False, "r": False})
+
+    def test_new_address(self) -> None:
+        """A second member moves. It remembers the address, and the first one forwards keepalives to it."""
+        self.found()
+        line = self.invite("b")
+        for host in ("127.0.0.2", "127.0.0.3"):
+            urls = [each.replace("127.0.0.1", host) for each in URLS]
+            member = Member(self.directory / "b", ["--data-dir=@D", *line, f"--address={host}", *urls])
+            self.addCleanup(member.kill9)
+            member.start()
+            if host == "127.0.0.2":
+                member.stop()
+        (moved,) = [each for each in self.admin("member", "list").splitlines() if ", b, " in each]
+        self.assertIn(f"https://127.0.0.3:{member.peer_port}", moved)
+        self.assertEqual(json.loads((member.pki / "joined.json").read_text())["address"], "127.0.0.3")
+        self.admin("move-leader", moved.partition(",")[0])
+        self.admin("lease", "keep-alive", "--once", self.admin("lease", "grant", "600").split()[1])
 
     def test_bad_tokens(self) -> None:
         """A token that is used, expired, cut off, foreign or of the other kind gets one line, without the token."""
@@ -276,6 +297,25 @@ class ClientTests(_Case):
         self.assert_fails(self.attempt("--profile=ann", "user", "invite", "root"), "(administrator|denied)")
         self.assertRegex(self.tkv("--profile=root", "certs", "list"), r"ann\W+client\W+\w{8}.*valid")
         self.assert_secret(lines["root"].split()[2], ended.stdout, ended.stderr)
+
+    def test_login_at_second_cluster(self) -> None:
+        """Neither the profile nor the files of the first cluster are replaced, and the token stays usable."""
+        first = self.found()
+        self.login("shop")
+        files = self.login("shop-again")
+        self.tkv(*self.admin("user", "invite", "shop").split()[1:])  # the same cluster
+        before = {each: each.read_bytes() for each in files.iterdir()}
+        self.found(name="second")
+        login = self.admin("user", "invite", "shop").split()[1:]
+        self.assert_fails(self.attempt(*login), "--profile")
+        self.assert_fails(self.attempt(*login, "--profile=two", f"--directory={files}"), "--directory")
+        by_url = ("login", f"https://{self.first.address}", *_flags(self.first.pki), "--profile=shop")
+        self.assert_fails(self.attempt(*by_url), "--profile")
+        self.tkv(*login, "--profile=two")
+        self.assertEqual({each: each.read_bytes() for each in files.iterdir()}, before)
+        profiles = {each["name"]: each["endpoints"] for each in json.loads(self.tkv("profile", "list", "-w", "json"))}
+        self.assertEqual(profiles["shop"], f"https://{first.address}")
+        self.assertEqual(profiles["two"], f"https://{self.first.address}")
 
     def age(self, files: Path) -> x509.Certificate:
         """Give a client a certificate that is due, and that nobody has asked about lately."""

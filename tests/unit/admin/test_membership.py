@@ -223,6 +223,11 @@ class PlanTests(SynchronousTestCase):
         self.assertEqual(self.plan(added, "m3", "m3", "m3"), (None, 3))
         self.assertEqual(self.plan(_cluster(3, learners=[3]), "m3", "m3", "m3"), (None, 3))
 
+    def test_name_is_taken(self) -> None:
+        """The new member would not start beside a running one of its name."""
+        self.refusal(_cluster(3), "m3", "m3", "m4")
+        self.refusal(_cluster(3, silent=[3]), "m3", "m2", "m4")
+
     def test_learner_that_is_down(self) -> None:
         """A learner that is down is not replaced by one with the same name, because it may have lost its data."""
         cluster = _cluster(3, silent=[3], learners=[3])

@@ -8,7 +8,14 @@ from twisted.internet.defer import Deferred
 
 from tests.support.station import RecordedResult, Station
 from tests.support.wires import WiredCase, founder, learner
-from twistedkv.errors import NoSpaceError, ReplicaPromotionError, RequestTimeoutError, TooManyLearnersError
+from twistedkv.errors import (
+    LearnerNotReadyError,
+    NoSpaceError,
+    ReplicaPromotionError,
+    RequestTimeoutError,
+    TooManyLearnersError,
+)
+from twistedkv.pb.membership_pb2 import ClusterMemberAttrSetRequest
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.pb.raft_pb2 import ConfChange, ConfChangeAddNode
 from twistedkv.pb.rpc_pb2 import Compare, PutRequest, RequestOp, TxnRequest
@@ -63,6 +70,18 @@ class ReplicaTests(WiredCase):
         answer = self.successResultOf(self.settled(site.answer("POST", f"{PROMOTE_PATH}{REPLICA}", b"")))
         self.assertIn(NOT_LEARNER_TEXT.encode(), answer.body)
         self.assertRaises(ReplicaPromotionError, promoted_by, Reply(answer.status, {}, answer.body))
+
+    def test_not_promoted_before_it_has_a_name(self) -> None:
+        """It has the whole log by then, and looks like any other learner."""
+        self.cluster(3, strict_reconfig_check="false")
+        self.successResultOf(self.settled(self.leader().member.requests.proposer.change_members(learner(REPLICA))))
+        replica = self.station(REPLICA, replica="true")
+        self.start(replica)
+        unnamed = InternalRaftRequest(cluster_member_attr_set=ClusterMemberAttrSetRequest(member_ID=REPLICA))
+        self.done(self.leader().propose(unnamed))
+        self.run_for(1.0)
+        for each in self.running():
+            self.failureResultOf(self.settled(self.changes(each).promote(REPLICA, lambda: True)), LearnerNotReadyError)
 
     def test_restart_without_the_option(self) -> None:
         """It is a plain learner then, and can be promoted. As a voter, it cannot become a replica again."""

@@ -30,7 +30,7 @@ from twistedkv.admin.probe import Metrics, probe
 from twistedkv.admin.servers import ClusterStatus
 from twistedkv.client import methods
 from twistedkv.client.transport.channel import Channel
-from twistedkv.config.joining import is_replica
+from twistedkv.config.joining import is_replica, plain_name
 from twistedkv.errors import (
     Code,
     KVError,
@@ -89,6 +89,10 @@ class ReplacementPlan:
             raise MembershipError(
                 f"{name_of(owner)} already has this peer URL and a vote; start it if it is not running"
             )
+        namesake = next((each for each in cluster.members if plain_name(each.name) == new_name), None)
+        is_removed_first = old is not None and old == namesake and old.ID not in cluster.answers
+        if namesake is not None and not is_removed_first and not (owner and owner.name):
+            raise MembershipError(f"{name_of(namesake)} has the name {new_name}; give the new member another name")
         return cls(old, owner)
 
 

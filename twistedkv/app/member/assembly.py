@@ -30,6 +30,7 @@ from twistedkv.app.member.probes import CHECK_INTERVAL_S, ProbesService
 from twistedkv.app.member.raft import LeadershipService, PeerPortService, RaftService
 from twistedkv.app.pki.cluster.builder import ManagedCertificates, build_certificates
 from twistedkv.app.pki.cluster.clients import SeenClients
+from twistedkv.app.pki.cluster.joining import asks_for_vote, remember_address, remember_replica
 from twistedkv.app.pki.files.expiry import CertificateDates
 from twistedkv.app.pki.files.options import tls_for_clients, tls_for_peers, why_not_managed
 from twistedkv.app.platform import Platform
@@ -43,6 +44,7 @@ from twistedkv.server.auth.tokens import Tokens, open_tokens
 from twistedkv.server.backup.automatic import AutoBackup
 from twistedkv.server.backup.shipping import Shipper
 from twistedkv.server.member import Member
+from twistedkv.server.membership.address import PeerAddress
 from twistedkv.server.membership.reconfiguration import Reconfiguration
 from twistedkv.server.metrics.metrics import Metrics
 from twistedkv.server.metrics.peers import PeerMetrics
@@ -226,15 +228,20 @@ class _Assembly:
         tree.add("raft", RaftService(member, on_stopping=storage.limit_waiting))
         tasks = BackgroundTasks(member)
         tree.add("tasks", tasks)
+        remember_replica(config, member.cluster.membership.members.get(member.cluster.member_id))
+        address = PeerAddress(member, self._reconfiguration, self._peers.is_dialled)
         await tree.start_children()
+        address.explain()
         await tasks.become_ready()
+        await address.settle()
+        remember_address(config)
         self._healing.caught_up(applier.store.revision)
 
     async def register_certificates(self) -> None:
         """Start the register of certificates. A member that has joined by invitation then becomes a voter."""
         self._tree.add("certificate-register", self._managed.keeper)
         await self._tree.start_children()
-        if self._config.join and not self._config.replica:
+        if asks_for_vote(self._config):
             await self._managed.become_voter()
 
     def include_metrics(self) -> None:

@@ -1,6 +1,7 @@
 """``member``: lists and changes the members of a cluster.
 
-As in etcdctl, each command except ``replace`` sends one request for a change, and leaves all checks to the server.
+As in etcdctl, each command except ``replace`` sends one request for a change, and leaves the checks to the server.
+Only ``add`` checks the name itself, because its request has none.
 """
 
 from __future__ import annotations
@@ -21,7 +22,8 @@ from twistedkv.cli.options import Duration
 from twistedkv.cli.output import quoted
 from twistedkv.cli.session import ask, connected, run_connected
 from twistedkv.client import methods
-from twistedkv.errors import KVError
+from twistedkv.config.joining import plain_name
+from twistedkv.errors import KVError, LearnerNotReadyError
 from twistedkv.gocompat.urls import URLsError, check_urls
 from twistedkv.pb import rpc_pb2 as pb
 
@@ -57,8 +59,21 @@ def add(arguments: tuple[str, ...], peer_urls: str, learner: bool, replica: bool
         hints = "".join(f", did you mean --peer-urls={url}" for url in urls)
         raise CommandError(f"too many arguments{hints}", Status.BAD_ARGUMENTS)
     request = pb.MemberAddRequest(peerURLs=_parse_peer_urls(peer_urls), isLearner=learner or replica)
-    response = ask(methods.MEMBER_ADD, request)
+    response = run_connected(lambda channel: _add_as(channel, arguments[0], request))
     show_added(response, arguments[0], peer_urls, replica)
+
+
+async def _add_as(channel: Channel, name: str, request: pb.MemberAddRequest) -> pb.MemberAddResponse:
+    """Add a member, unless another one has its name."""
+    # The first list needs no quorum, so that the request gets the server's own refusal if there is none.
+    if await _has_member(channel, name, linearizable=False) and await _has_member(channel, name, linearizable=True):
+        raise CommandError(f"the cluster already has a member {name}; choose another name, or remove it first")
+    return await channel.unary(methods.MEMBER_ADD, request)
+
+
+async def _has_member(channel: Channel, name: str, *, linearizable: bool) -> bool:
+    listed = await channel.unary(methods.MEMBER_LIST, pb.MemberListRequest(linearizable=linearizable))
+    return any(each.name and plain_name(each.name) == plain_name(name) for each in listed.members)
 
 
 @member.command("settings", example="member settings m4")
@@ -112,6 +127,8 @@ async def promote(channel: Channel, text: str) -> None:
         found = find_member(listed.members, text)
     identity = _parse_member_id(text) if found is None else found.ID
     check_not_replica(listed.members, identity)
+    if any(identity == each.ID and each.isLearner and not each.name for each in listed.members):
+        raise LearnerNotReadyError  # it may be a replica, which etcd and earlier releases would not wait to learn
     response = await channel.unary(methods.MEMBER_PROMOTE, pb.MemberPromoteRequest(ID=identity))
     show_changed(response, identity, "promoted in")
 

@@ -112,6 +112,7 @@ async def invite_member(channel: Channel, name: str, replica: bool, local: bool)
         text = f"a member cannot have the name {name!r}; use letters, digits and dashes"
         raise CommandError(text, Status.BAD_ARGUMENTS)
     invitation = await _invite(channel, pb.InviteRequest(name=name, is_member=True, allows_loopback=local))
+    invitation.is_replica = replica
     line = "twistedkv --join {} --replica" if replica else "twistedkv --join {}"
     where = "with ports of its own, such as those of --address=127.0.0.2" if local else f"on the machine of {name}"
     _show_line(invitation, line, where)

@@ -57,6 +57,11 @@ class PeerLink:
         """The peer's version; ``None`` while no stream is open, because the peer may be upgraded meanwhile."""
         return self._version if self._writers or any(reader.active for reader in self._readers) else None
 
+    @property
+    def is_dialled(self) -> bool:
+        """Whether the peer has opened a stream, which shows that it reaches this member's peer URL."""
+        return bool(self._writers)
+
     def start(self) -> None:
         """Open the streams from the peer."""
         for reader in self._readers:

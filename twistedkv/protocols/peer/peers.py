@@ -135,6 +135,10 @@ class Peers:
         elif len(self.links) < MAX_REMOTES:
             self.set_peer(member_id, urls)
 
+    def is_dialled(self) -> bool:
+        """Whether any peer reaches this member at the URLs that the cluster has recorded."""
+        return any(link.is_dialled for link in self.links.values())
+
     # --- see Transport -----------------------------------------------------------------------------------------------
 
     def set_peer(self, member_id: int, urls: Sequence[str]) -> None:

@@ -140,7 +140,7 @@ class Reconfiguration:
             token: the client's, which etcd checks again on the leader.
 
         Raises:
-            LearnerNotReadyError: the learner lags too far behind.
+            LearnerNotReadyError: the learner lags too far behind, or has not published its name.
             ReplicaPromotionError: the learner is a replica.
             NotEnoughStartedError: refused by the strict check.
             NoLeaderError, RequestTimeoutError: there was no leader, or no answer from it, in time.
@@ -221,11 +221,11 @@ class Reconfiguration:
 
     async def _check_promote(self, member_id: int) -> None:
         known = self._membership.members.get(member_id)
-        if known is not None and known.is_replica:  # on every member, because the leader may know no replicas
-            await self._until_readable()  # it may have been restarted without --replica
+        if known is not None and _may_be_replica(known):  # on every member, because the leader may know no replicas
+            await self._until_readable()  # it may have published another name
             known = self._membership.members.get(member_id)
-            if known is not None and known.is_replica:
-                raise ReplicaPromotionError
+            if known is not None and _may_be_replica(known):
+                raise ReplicaPromotionError if known.name else LearnerNotReadyError
         progress = self._node.progress
         mine, theirs = progress.get(self._me), progress.get(member_id)
         if (
@@ -281,6 +281,11 @@ class Reconfiguration:
                 raise CancelledError
             await deferLater(self._clock, RETRY_S)
         raise RequestTimeoutError
+
+
+def _may_be_replica(member: MemberInfo) -> bool:
+    """Only its name tells a replica from another learner, and it gets the log before it publishes that."""
+    return member.is_replica or (member.is_learner and not member.name)
 
 
 def _explained(error: KVError) -> str:

@@ -13,7 +13,7 @@ from typing import Final
 from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 
-from twistedkv.config.joining import REPLICA_SUFFIX, is_replica, replica_name
+from twistedkv.config.joining import REPLICA_SUFFIX, is_replica, plain_name, replica_name
 from twistedkv.config.options import Config
 from twistedkv.errors import KVError
 from twistedkv.pb.membership_pb2 import Attributes, ClusterMemberAttrSetRequest
@@ -23,8 +23,9 @@ from twistedkv.server.bootstrap.founding import BootstrapError, voter_as_replica
 from twistedkv.server.core.lifecycle import Lifecycle
 from twistedkv.server.core.proposals import Proposer
 from twistedkv.server.core.reads import ReadIndexQueue
+from twistedkv.server.membership.names import members_named
 from twistedkv.server.parts import Cluster
-from twistedkv.state.cluster.members import MemberInfo
+from twistedkv.state.cluster.members import MemberInfo, Membership
 
 RETRY_S: Final = 0.5
 NO_LEADER: Final = "there is no leader; a majority of the members must run, and reach each other at their peer URLs"
@@ -39,12 +40,10 @@ async def publish(
 
     Raises:
         StoppedError: the member has stopped.
-        BootstrapError: ``--replica`` does not fit the member.
+        BootstrapError: ``--replica`` does not fit the member, or it is new and another member has its name.
     """
-    name = replica_name(config.name) if config.replica else config.name
-    urls = tuple(map(str, config.advertise_client_urls))
     member_id = cluster.member_id
-    update = ClusterMemberAttrSetRequest(member_ID=member_id, member_attributes=Attributes(name=name, client_urls=urls))
+    choice = _NameChoice(config, cluster.membership)
     complaint = ""
     while True:
         try:
@@ -53,9 +52,14 @@ async def publish(
             if me is None:
                 raise LookupError("the log does not have this member yet")
             _check_role(me, config)
+            name = choice.name_for(me)
+            urls = tuple(map(str, config.advertise_client_urls)) if name else ()
             if (me.name, me.client_urls) == (name, urls):
+                choice.report()
                 _log.info("published local member to cluster through raft")  # etcd's message; some tools search for it
                 return
+            attributes = Attributes(name=name, client_urls=urls)
+            update = ClusterMemberAttrSetRequest(member_ID=member_id, member_attributes=attributes)
             await proposer.propose_request(InternalRaftRequest(cluster_member_attr_set=update))
         except (KVError, LookupError) as error:
             if life.stopped:
@@ -69,13 +73,51 @@ async def publish(
             await retry
 
 
+class _NameChoice:
+    """Chooses ``--name``, unless another member has it. Then a member keeps its former name, which may be empty.
+
+    Two members can publish one name at the same time. The later one sees that in its next round, and takes it back.
+    Namesakes from etcd or an earlier release keep their names, because neither of them changes anything.
+    """
+
+    def __init__(self, config: Config, membership: Membership) -> None:
+        self._config = config
+        self._membership = membership
+        self._former: str | None = None  # before this start
+        self._holder: MemberInfo | None = None  # once it is set, it stays, or two members could yield forever
+
+    def name_for(self, me: MemberInfo) -> str:
+        """The name to publish, given the member's current record."""
+        if self._former is None:
+            self._former = plain_name(me.name)
+        wanted = self._config.name
+        if self._holder is None and plain_name(wanted) != self._former:
+            namesakes = [each for each in members_named(self._membership, wanted) if each.id != me.id]
+            self._holder = namesakes[0] if namesakes else None
+        name = wanted if self._holder is None else self._former
+        return replica_name(name) if name and self._config.replica else name
+
+    def report(self) -> None:
+        """If the name was taken, raise a BootstrapError for a new member. The quorum may need any other one."""
+        if self._holder is None:
+            return
+        problem = f"member {self._holder.id:x} already has the name {self._config.name}"
+        if not self._former:
+            raise BootstrapError(
+                f"{problem}; start this member with another --name and --data-dir={self._config.data_dir}, or run "
+                f"`tkv member remove {self._holder.id:x}` first"
+            )
+        _log.warn("{problem}, so this member stays {name}", problem=problem, name=self._former)
+
+
 def _check_role(me: MemberInfo, config: Config) -> None:
     """Check that only a learner becomes a replica, and that no other learner gets the name of one."""
     if not config.replica:
         if is_replica(config.name, me.is_learner):
             raise BootstrapError(f"a learner whose --name ends with {REPLICA_SUFFIX} requires --replica")
-        if me.is_replica:
-            _log.warn("this member was a replica; without --replica it is a plain learner, which refuses most requests")
+        is_invited_replica = config.join is not None and config.join.invitation.is_replica
+        if me.is_replica or (me.is_learner and is_invited_replica):
+            _log.warn("without --replica, this replica is a plain learner, which refuses most requests")
     elif not me.is_learner:
         if not me.name.endswith(REPLICA_SUFFIX):
             raise voter_as_replica(me.id)

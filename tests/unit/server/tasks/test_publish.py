@@ -8,7 +8,8 @@ from twisted.logger import globalLogPublisher
 from tests.support.station import Station
 from tests.support.wires import WiredCase, founder
 from twistedkv.errors import KVError, StoppedError
-from twistedkv.pb.raft_pb2 import ConfChange, ConfChangeAddNode
+from twistedkv.pb.raft_pb2 import ConfChange, ConfChangeAddLearnerNode, ConfChangeAddNode
+from twistedkv.server.bootstrap.founding import BootstrapError
 from twistedkv.server.tasks.background import BackgroundTasks
 from twistedkv.server.tasks.publish import NO_LEADER, RETRY_S
 from twistedkv.state.cluster.members import MemberInfo
@@ -142,3 +143,55 @@ class PublicationTests(WiredCase):
         self.failureResultOf(reading, CancelledError)
         self.run_for(10.0)  # the read has timed out
         self.stop(station)
+
+
+class NameTests(WiredCase):
+    """Members 1 to 3 are named m1 to m3."""
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.cluster(max_learners="2")
+
+    def join(self, member_id: int, name: str) -> Station:
+        """Add a learner without a name, and start it."""
+        unnamed = MemberInfo(member_id, founder(member_id).peer_urls)
+        change = ConfChange(type=ConfChangeAddLearnerNode, node_id=member_id, context=unnamed.to_json())
+        self.leader().member.requests.proposer.change_members(change)
+        station = self.station(member_id, max_learners="2")
+        station.options["name"] = name
+        self.start(station)
+        self.run_for(1.0)
+        return station
+
+    def names(self) -> list[str]:
+        self.run_for(3.0)
+        return [each.name for each in self.leader().member.cluster.membership.listed()]
+
+    def test_new_member(self) -> None:
+        """It does not start under the name of another member."""
+        published = publish(self.join(4, "m2"))
+        self.assertEqual(self.names(), ["m1", "m2", "m3", ""])
+        self.failureResultOf(published, BootstrapError)
+
+    def test_at_the_same_time(self) -> None:
+        """At most one of two new members keeps a name that both publish, and only that one starts."""
+        stations = [self.join(each, "d") for each in (4, 5)]
+        published = [publish(each) for each in stations]
+        names = self.names()[3:]
+        self.assertIn("", names)
+        for name, result in zip(names, published, strict=True):
+            if name:
+                self.successResultOf(result)
+            else:
+                self.failureResultOf(result, BootstrapError)
+
+    def test_renamed(self) -> None:
+        """A member may take a free name. With a taken one it starts all the same, under its former name."""
+        station = self.stations[3]
+        for name, expected in (("m1", "m3"), ("free", "free")):
+            self.stop(station)
+            station.options["name"] = name
+            self.start(station)
+            published = publish(station)
+            self.assertEqual(self.names(), ["m1", "m2", expected])
+            self.successResultOf(published)

@@ -27,6 +27,7 @@ from twistedkv.config.urls import Url, parse_url
 from twistedkv.pb import certificates_pb2 as pb
 from twistedkv.protocols.tls.certificates import key_id
 from twistedkv.protocols.tls.issued import CLIENT_NAME, DER, INVITATION_NAME, INVITED, PEER_NAME, PEM, SERVER_NAME
+from twistedkv.server.membership.names import InvitedNames
 from twistedkv.server.membership.reconfiguration import Reconfiguration, parse_peer_urls
 from twistedkv.state.cluster.members import MemberInfo, Membership
 from twistedkv.state.cluster.register import Register
@@ -74,6 +75,7 @@ class Invitations:
         self._others = others
         self._keeper = keeper
         self._now = now
+        self._names = InvitedNames(membership=membership, register=register)
 
     # --- inviting ------------------------------------------------------------------------------------
 
@@ -94,7 +96,7 @@ class Invitations:
         issued.use = pb.Issued.MEMBER_INVITATION if request.is_member else pb.Issued.USER_INVITATION
         if self._register.issued(issued.key) is not None:
             raise invalid("an invitation needs a new key")
-        await self._writer.propose([pb.Record(issued=issued)])
+        await self._writer.propose([pb.Record(issued=issued), *self._names.supersede(issued)])
         return pb.Invitation(
             name=request.name,
             is_member=request.is_member,
@@ -107,9 +109,7 @@ class Invitations:
         """Check that the name is free, and that a new member can reach this one."""
         await self._until_readable()
         members = self._membership.listed()
-        names = [each.name.partition("@")[0] for each in members]  # without the suffix of a replica
-        if request.name in names:
-            raise refusal(f"the cluster already has a member {request.name}; choose another name, or remove it first")
+        self._names.check_unpublished(request.name)
         if not request.allows_loopback and self._is_only_local():
             raise refusal(
                 "other machines cannot reach this member, which listens only on loopback; restart it with --address "
@@ -146,7 +146,7 @@ class Invitations:
         # Signing comes first, so that an invalid request does not use the invitation up.
         certificates = self._for_member(keys, request) if is_member else [self._for_user(keys[0], invitation.name)]
         if not invitation.redeemed_by:
-            await self._bind(invitation, key_ids)
+            await self._bind(invitation, key_ids, request.peer_urls)
         member = await self._add_member(request.peer_urls, key_ids[0], invitation.name) if is_member else None
         self._check_not_revoked([invitation.key, *key_ids])  # while this call has waited
         await self._record(invitation.key, certificates, member)
@@ -193,7 +193,7 @@ class Invitations:
             certificates.append(issuer.issue(subject_of(name), key, self._now(), hosts=() if is_client else hosts))
         return certificates
 
-    async def _bind(self, invitation: pb.Issued, key_ids: Sequence[str]) -> None:
+    async def _bind(self, invitation: pb.Issued, key_ids: Sequence[str], peer_urls: Sequence[str]) -> None:
         """Reserve the invitation for these keys. Of several callers at the same time, only one succeeds."""
         are_distinct = len(set(key_ids)) == len(key_ids)
         are_unknown = all(self._register.issued(each) is None for each in key_ids)
@@ -201,7 +201,7 @@ class Invitations:
             raise invalid("an invitation needs new keys")
         bound = pb.Record(issued=invitation)
         bound.issued.redeemed_by = " ".join(key_ids)
-        await self._writer.propose([bound])
+        await self._writer.propose([bound, *self._names.claim(invitation, peer_urls, self._now().timestamp())])
 
     async def _add_member(self, peer_urls: Iterable[str], server_key_id: str, name: str) -> MemberInfo:
         """Add a learner, unless an earlier attempt with the same keys has done so."""

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
+from pathlib import Path
 from typing import Final
 
 from twisted.internet.interfaces import IReactorTime
@@ -19,11 +20,12 @@ from twistedkv.app.pki.files.issuing import LOOPBACK
 from twistedkv.app.platform import Platform
 from twistedkv.config.invitations import Joined
 from twistedkv.config.options import Config
-from twistedkv.errors import KVError, NotLearnerError, TooManyLearnersError, UnhealthyError
+from twistedkv.errors import Code, KVError, NotLearnerError, TooManyLearnersError, UnhealthyError
 from twistedkv.pb.certificates_pb2 import Invitation, RedeemRequest, RedeemResponse
 from twistedkv.privatefiles import replace_file
 from twistedkv.protocols.tls.issued import signing_request
 from twistedkv.server.bootstrap.founding import BootstrapError
+from twistedkv.state.cluster.members import MemberInfo
 from twistedkv.storage.wal.files import WAL
 from twistedkv.waiting.repeatederror import RepeatedError
 
@@ -78,9 +80,36 @@ async def join(config: Config, platform: Platform) -> Config:
         peer_urls=list(response.peer_urls),
         max_learners=response.max_learners,
     )
+    remember_replica(config, None)
     replace_file(Joined.file(config.data_dir), joined.encoded())
     _log.info("got certificates from the cluster, which has added this member as a learner")
     return replace(config, max_learners=response.max_learners)
+
+
+def remember_replica(config: Config, me: MemberInfo | None) -> None:
+    """Record that an invited member is or was a replica. Call it before the member publishes another name.
+
+    Args:
+        me: the member as its database has it.
+    """
+    is_replica = config.replica or (me is not None and me.is_replica)
+    if config.join and is_replica and not _replica_file(config).exists():
+        replace_file(_replica_file(config), b"")
+
+
+def remember_address(config: Config) -> None:
+    """Make the address of an invited member the default of its next start. Call it when the cluster has accepted it."""
+    joined = Joined.read(config.data_dir) if config.join else None
+    if joined is not None and joined.address != config.address:
+        replace_file(Joined.file(config.data_dir), replace(joined, address=config.address).encoded())
+
+
+def asks_for_vote(config: Config) -> bool:
+    """Whether a learner has itself promoted. A replica whose option is merely missing does not."""
+    if config.join is None or config.replica:
+        return False
+    was_replica = config.join.invitation.is_replica or _replica_file(config).exists()
+    return config.join.wants_vote or not was_replica
 
 
 async def become_voter(
@@ -112,6 +141,11 @@ async def become_voter(
             _log.info("this member has caught up, and was promoted")
 
 
+def _replica_file(config: Config) -> Path:
+    """An empty file. It is no field of Joined, because earlier releases could not read that."""
+    return config.own_certificates_directory / "replica"
+
+
 def _hosts(config: Config, invitation: Invitation, platform: Platform) -> list[str]:
     """The names and addresses for the certificates of server and peer."""
     source = platform.address_towards(invitation.endpoints)  # the others check the address from which a peer connects
@@ -130,5 +164,6 @@ async def _redeem(invitation: Invitation, request: RedeemRequest, config: Config
             if last_error.is_new(error):
                 _log.info("waiting to join: {reason}", reason=_REASONS_TO_WAIT[type(error)])
         except KVError as error:
-            raise BootstrapError(f"cannot join: {error.text.removeprefix('twistedkv: ')}") from error
+            if error.code != Code.ABORTED:  # after a race with another join, the next attempt learns who has won
+                raise BootstrapError(f"cannot join: {error.text.removeprefix('twistedkv: ')}") from error
         await deferLater(platform.reactor, _REDEEM_RETRY_S)
