@@ -143,6 +143,10 @@ class LackingSafeguardTests(SynchronousTestCase):
         """If a browser ends the check of connections, a revoked client stays."""
         self.assert_noticed("revocation-beside-browsers", "is revoked")
 
+    def test_new_address(self) -> None:
+        """A member that keeps its move to itself stays listed where nobody listens."""
+        self.assert_noticed("new-address", "has moved")
+
     def test_handover(self) -> None:
         """A leader that is stuck holds up the cluster."""
         self.assert_noticed("handover", "no progress|does not expire")

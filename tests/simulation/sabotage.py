@@ -26,6 +26,7 @@ from twistedkv.server.core.leaseclock import LeaseClock
 from twistedkv.server.core.readmemory import Ledger
 from twistedkv.server.core.reads import ReadIndexQueue
 from twistedkv.server.core.watchdog import Watchdog
+from twistedkv.server.membership.address import PeerAddress
 from twistedkv.server.watch.hub import WatchHub
 from twistedkv.state.apply import Loaded
 from twistedkv.state.v2.history import V2History
@@ -170,6 +171,7 @@ LACKING: dict[str, Callable[[], MonkeyPatcher]] = {
     for name, patches in {
         "late-permission-check": [(Reader, "read", _read_as_checked_on_arrival), (OpenCalls, "check_all", _nothing)],
         "revocation-beside-browsers": [(RevocationWatch, "_enforce", _enforce_until_a_browser)],
+        "new-address": [(PeerAddress, "_differs", lambda _: False)],
         "handover": [(Watchdog, "_judge", lambda _: Stuck.NO)],
         "limit-of-reads": [(Ledger, "has_room", lambda *_: True)],
         "limit-of-the-log": [(RaftState, "is_full", False)],

@@ -29,7 +29,7 @@ class SimulationTests(SeedsCase):
 
     def test_all_features_at_once(self) -> None:
         """The same is true where the features meet. Nobody reads after a revocation, and restores are exact."""
-        worlds = self.simulate(range(5, 7), size=3, **ALL_FEATURES)
+        worlds = self.simulate(range(1, 3), size=3, **ALL_FEATURES)
         happened = sum((world.counts for world in worlds), Counter())
         self.assertEqual([what for what in ("invite", "guest reads", "shut out", "restore") if not happened[what]], [])
 

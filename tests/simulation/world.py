@@ -157,7 +157,8 @@ class World:
         ignored = (*EXPECTED_FAILURES, RuntimeError) if self._buried else EXPECTED_FAILURES  # interrupted coroutines
         if failure is not None and not failure.check(*ignored):
             self.violate(Violation(f"logged: {text}: {failure.getTraceback()}"))
-        if event.get("log_namespace") == "twistedkv.app.member.ports" and not isinstance(event["error"], BackendError):
+        is_of_call = event.get("log_namespace") == "twistedkv.app.member.ports" and not self._buried
+        if is_of_call and not isinstance(event["error"], BackendError):
             self.violate(Violation(f"a client has got an internal error: {text}"))
         self.note("log", self.clock.running_member, text)
 

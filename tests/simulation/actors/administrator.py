@@ -74,8 +74,7 @@ class Administrator(Actor):
             self._cluster.start_invited(Token(await invite(self, self._cluster.new_name(), is_member=True)))
 
     async def _promote(self) -> None:
-        # The cluster knows that a learner is a replica only when it has been started, and so has a name.
-        learners = [member.id for member in self.world.truth.membership.listed() if member.is_learner and member.name]
+        learners = [member.id for member in self.world.truth.membership.listed() if member.is_learner]
         if learners:
             await self._change("promote", MEMBER_PROMOTE, pb.MemberPromoteRequest(ID=learners[0]))
 

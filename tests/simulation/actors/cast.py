@@ -17,6 +17,7 @@ from tests.simulation.actors.http.following import Poller, Streamer
 from tests.simulation.actors.http.guests import HTTPGuest
 from tests.simulation.actors.http.locking import Locker
 from tests.simulation.actors.leasing import Owner
+from tests.simulation.actors.moving import move_first_member
 from tests.simulation.actors.v2clients import V2Client
 from tests.simulation.actors.watching import SimulatedWatcher
 from tests.simulation.checks.buffers import check_buffers
@@ -65,6 +66,8 @@ class Cast:
     def start_administrators(self) -> None:
         """Start those who change the cluster."""
         self._start(Administrator(self._world))
+        if self._world.seed % 8 == 7:  # without a throw of the dice, which would change all other runs
+            move_first_member(self._world)
         if self._world.plan.certificates and self._world.random.random() < 0.5:
             self._start(AuthorityChanger(self._world))
 

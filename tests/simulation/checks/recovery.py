@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from tests.simulation.actors.connection import Connection
+from tests.simulation.checks.identity import check_identity
 from tests.simulation.checks.restores import why_not_backed_up
 from tests.simulation.checks.secrecy import check_secrecy
 from tests.simulation.checks.trust import check_trust
@@ -86,6 +87,7 @@ async def judge(world: Any) -> None:
     truth = world.truth
     if truth.revision < world.history.revision:
         raise Violation(f"revision {world.history.revision} was acknowledged, and there is {truth.revision}")
+    check_identity(world)
     hashes = {machine.name: await _check_member(world, machine) for machine in world.cluster.belonging()}
     if len(set(hashes.values())) != 1:
         raise Violation(f"HashKV differs: {hashes}")

@@ -229,6 +229,10 @@ class SimulatedTransport:
         is_peer = member_id in self._peers or self._accepts_any_member
         return self._network.active_since(self.me, member_id) if is_peer else None
 
+    def is_dialled(self) -> bool:
+        """Only asked by a member that has moved, which nobody would reach at its recorded URL."""
+        return False
+
     def version(self, member_id: int) -> Version:
         """See :class:`~twistedkv.protocols.peer.interfaces.Transport`."""
         return Version(3, 5, is_ours=True)
