@@ -179,6 +179,10 @@ class LackingSafeguardTests(SynchronousTestCase):
         """With only snapshots and changes, a restore of an earlier moment goes back to an earlier trust."""
         self.assert_noticed("backup-of-trust", "the backups lack")
 
+    def test_new_address(self) -> None:
+        """A member that keeps its move to itself stays listed where nobody listens."""
+        self.assert_noticed("new-address", "has moved")
+
     def test_handover(self) -> None:
         """A leader that is stuck holds up the cluster."""
         self.assert_noticed("handover", "no progress|does not expire")

@@ -35,6 +35,7 @@ from twistedkv.server.core.leaseclock import LeaseClock
 from twistedkv.server.core.readmemory import Ledger
 from twistedkv.server.core.reads import ReadIndexQueue
 from twistedkv.server.core.watchdog import Watchdog
+from twistedkv.server.membership.address import PeerAddress
 from twistedkv.server.watch.hub import WatchHub
 from twistedkv.state.apply import Loaded
 from twistedkv.state.v2.history import V2History
@@ -188,6 +189,7 @@ LACKING: dict[str, Callable[[], MonkeyPatcher]] = {
         "revocation-of-deleted-users": [(Revocations, "_of_user", lambda *_: [])],
         "revocation-of-open-connections": [(AccessControl, "is_revoked", lambda *_: False)],
         "doubt-of-the-clock": [(_History, "span", lambda _, now: Span.of(now))],
+        "new-address": [(PeerAddress, "_differs", lambda _: False)],
         "handover": [(Watchdog, "_judge", lambda _: Stuck.NO)],
         "limit-of-reads": [(Ledger, "has_room", lambda *_: True)],
         "limit-of-the-log": [(RaftState, "is_full", False)],

@@ -148,7 +148,7 @@ class CertificateService:
         if request.are_restarted:
             if self._register.authority.stage == pb.STEADY:
                 raise refusal("the CA is not being replaced; run the command without --restarted to begin that")
-            await self._writer.propose([with_restarts(self._register, self._membership.listed(), self._now())])
+            await self._writer.propose([with_restarts(self._register, self._membership.listed(), self._span().reached)])
         elif not request.finishes and not request.is_forced:
             await self._others.check(self._others.outsiders())  # they would never trust the new CA
             await self._keeper.rotate()
@@ -188,7 +188,7 @@ class CertificateService:
             awaited = waiting_for(self._register, self._membership.listed(), self._others.connected(), reached)
             response.authority.CopyFrom(self._register.authority)
             response.waiting_for.extend(awaited)
-            response.notes.extend(notes_on_old_programs(self._register, self._membership.listed(), self._now()))
+            response.notes.extend(notes_on_old_programs(self._register, self._membership.listed(), reached))
             response.outsiders.extend(name_of(each) for each in self._others.outsiders())
         else:
             response.authority.certificates.extend(each.public_bytes(DER) for each in self._trust.authorities())
