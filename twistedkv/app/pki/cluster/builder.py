@@ -101,7 +101,7 @@ def build_certificates(
         is_member=lambda: member_id in membership.members,
         renew=renew,
         share=share,
-        now=now,
+        span=span,
     )
     reporter = Reporter(
         member_id=member_id,

@@ -17,6 +17,7 @@ from twistedkv.app.pki.cluster.ownfiles import OwnFiles
 from twistedkv.app.pki.cluster.records import RegisterWriter, authorities_of, described, for_one_entry, id_of
 from twistedkv.app.pki.cluster.rotation import go_programs
 from twistedkv.app.pki.cluster.trust import Trust
+from twistedkv.app.pki.files.span import Span
 from twistedkv.errors import KVError
 from twistedkv.pb.certificates_pb2 import CLIENTS, TRUSTING, Authority, Issued, Progress, Record
 from twistedkv.protocols.tls.certificates import common_name
@@ -57,7 +58,7 @@ class OwnCertificates:
         is_member: Callable[[], bool],
         renew: Callable[[], None],
         share: Callable[[], Awaitable[None]],
-        now: Callable[[], datetime],
+        span: Callable[[], Span],
     ) -> None:
         self._register = register
         self._files = files
@@ -67,7 +68,7 @@ class OwnCertificates:
         self._is_member = is_member
         self._renew = renew
         self._share = share
-        self._now = now
+        self._span = span
         self._refused_count = 0  # of the revoked keys that the contexts have
         self._shared: list[x509.Certificate] = []  # the CAs that the standby's database has
 
@@ -92,7 +93,7 @@ class OwnCertificates:
             return
         *_, client = self._files.certificates()
         if id_of(client) in self._register.revoked:
-            self._files.replace_client_key(self._trust.issuer(for_client=True), self._now())
+            self._files.replace_client_key(self._trust.issuer(for_client=True), self._span())
             _log.warn("this member's client.crt was revoked; it has created a new client.crt and client.key")
 
     async def update(self, authority: Authority) -> Keys:
@@ -106,7 +107,7 @@ class OwnCertificates:
         current = self._register.authority
         if current.certificates != authority.certificates or current.stage != authority.stage:
             raise RegisterChangedError  # following the outdated record could delete the key of a newer CA
-        self._files.follow(authority, self._now())
+        self._files.follow(authority, self._span())
         if self._files.can_renew:
             self._renew()  # the key may have just arrived, and the report that follows should have the new dates
         for context in self._contexts:

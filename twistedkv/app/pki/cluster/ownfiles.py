@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Sequence
-from datetime import datetime
 
 from cryptography import x509
 
@@ -14,6 +13,7 @@ from twistedkv.app.pki.files.directory import parse_keys, read_certificate, read
 from twistedkv.app.pki.files.issuing import reissue
 from twistedkv.app.pki.files.options import own_files, revoked_file, validity_days
 from twistedkv.app.pki.files.signing import Issuer, subject_of
+from twistedkv.app.pki.files.span import Span
 from twistedkv.config.options import Config
 from twistedkv.pb.certificates_pb2 import Authority
 from twistedkv.privatefiles import replace_file
@@ -73,7 +73,7 @@ class OwnFiles:
 
     # --- following the register ----------------------------------------------------------------------
 
-    def follow(self, authority: Authority, now: datetime) -> None:
+    def follow(self, authority: Authority, span: Span) -> None:
         """Of the CAs of twistedkv, trust exactly the record's, and get certificates as its stage prescribes."""
         files = self._files
         authorities = authorities_of(authority)
@@ -84,7 +84,7 @@ class OwnFiles:
         for pair in files.leaves.values():
             issuer = self.issuer(signer_of(authorities, authority.stage, for_client=pair is files.client))
             links = links_of(authority) if pair is files.server else []  # members read their CA file again
-            reissue(pair, issuer, links, now=now, days=self._days)
+            reissue(pair, issuer, links, span=span, days=self._days)
 
     def revoke(self, keys: Collection[str]) -> None:
         """Add the keys with these IDs to the file of revoked keys. Not even a restore takes a key out of it."""
@@ -95,10 +95,10 @@ class OwnFiles:
             lines = [f"{each}\n" for each in sorted(known.union(keys))]
             replace_file(self._revoked, "".join(lines).encode("latin-1"))
 
-    def replace_client_key(self, issuer: Issuer, now: datetime) -> None:
+    def replace_client_key(self, issuer: Issuer, span: Span) -> None:
         """Create another client key and its certificate. After a crash between the files, a renewal completes that."""
         pair, key = self._files.client, new_key()
-        certificate = issuer.issue(subject_of(CLIENT_NAME), key.public_key(), now, self._days)
+        certificate = issuer.issue(subject_of(CLIENT_NAME), key.public_key(), span, self._days)
         replace_file(pair.key, key_pem(key))
         replace_file(pair.certificate, certificate.public_bytes(PEM))
 

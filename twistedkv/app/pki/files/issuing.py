@@ -158,7 +158,7 @@ def renew_certificates(
     return replace(files, ca=replace(files.ca, key=source.key))
 
 
-def reissue(pair: Pair, issuer: Issuer | None, links: Sequence[Link], *, now: datetime, days: int) -> None:
+def reissue(pair: Pair, issuer: Issuer | None, links: Sequence[Link], *, span: Span, days: int) -> None:
     """Replace one of a member's certificates by one from ``issuer``, unless it is from that CA.
 
     Args:
@@ -167,8 +167,8 @@ def reissue(pair: Pair, issuer: Issuer | None, links: Sequence[Link], *, now: da
     """
     certificate = old = read_certificate(pair)
     if issuer is not None and not is_signed_by(old, issuer.certificate):
-        certificate = issuer.issue(old.subject, own_key(pair).public_key(), now, days, hosts_of(old))
-    chain = [each.link.cross_certificate for each in reach_of(certificate, links, now)]
+        certificate = issuer.issue(old.subject, own_key(pair).public_key(), span, days, hosts_of(old))
+    chain = [each.link.cross_certificate for each in reach_of(certificate, links, span.reached)]
     if certificate != old or chain != read_chain(pair):
         replace_file(pair.certificate, _pem([certificate, *chain]))  # at once, so that no client misses the chain
 
