@@ -41,6 +41,7 @@ from twistedkv.app.pki.files.directory import (
 from twistedkv.app.pki.files.signing import (
     BACKDATE,
     LEAF_DAYS,
+    MAX_SERVER_LIFE,
     Issuer,
     hosts_of,
     is_due,
@@ -51,7 +52,16 @@ from twistedkv.app.pki.files.signing import (
 from twistedkv.app.pki.files.span import Span
 from twistedkv.privatefiles import replace_file
 from twistedkv.protocols.tls.certificates import common_name, is_good_for
-from twistedkv.protocols.tls.issued import CLIENT_NAME, PEER_NAME, PEM, Key, is_our_authority, key_pem, new_key
+from twistedkv.protocols.tls.issued import (
+    CLIENT_NAME,
+    PEER_NAME,
+    PEM,
+    SERVER_NAME,
+    Key,
+    is_our_authority,
+    key_pem,
+    new_key,
+)
 
 LOOPBACK: Final = ("localhost", "127.0.0.1", "::1")  # in the certificates of all servers and peers
 
@@ -225,10 +235,20 @@ def _issue_missing(
 
 def _needs_new_dates(certificate: x509.Certificate, authority: x509.Certificate, span: Span, days: int) -> bool:
     """Whether a certificate is due, or was issued while the clock was ahead."""
+    if is_our_authority(authority) and _is_needlessly_long(certificate, span, days):
+        return True
     # If the CA is not valid yet either, the clock is probably behind now, and a new certificate would not help.
     is_from_future = authority.not_valid_before_utc <= span.now < certificate.not_valid_before_utc
     ends_too_late = span.is_too_far(certificate.not_valid_after_utc, timedelta(days=days) + BACKDATE)
     return is_from_future or (ends_too_late and is_our_authority(authority)) or is_due(certificate, span.latest, days)
+
+
+def _is_needlessly_long(certificate: x509.Certificate, span: Span, days: int) -> bool:
+    """Whether a server's certificate is too long for macOS, because it has allowed for a clock that was behind."""
+    life = certificate.not_valid_after_utc - certificate.not_valid_before_utc
+    could_be_shorter = timedelta(days=days) + BACKDATE <= MAX_SERVER_LIFE < life
+    has_caught_up = span.is_from_history and span.now >= span.latest
+    return common_name(certificate) == SERVER_NAME and could_be_shorter and has_caught_up
 
 
 def _write(

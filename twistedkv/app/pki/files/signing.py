@@ -22,6 +22,7 @@ from twistedkv.protocols.tls.issued import INVITATION_NAME, PEER_NAME, SERVER_NA
 CA_DAYS: Final = 3650
 LEAF_DAYS: Final = 365
 BACKDATE: Final = timedelta(days=7)  # for machines whose clock is slow
+MAX_SERVER_LIFE: Final = timedelta(days=824)  # macOS refuses the certificate of a server for more than 825 days
 
 SERVER_AUTH: Final = ExtendedKeyUsageOID.SERVER_AUTH
 CLIENT_AUTH: Final = ExtendedKeyUsageOID.CLIENT_AUTH
@@ -170,8 +171,8 @@ def _builder(
     subject: x509.Name, public_key: CertificatePublicKeyTypes, now: datetime | Span, life: timedelta
 ) -> x509.CertificateBuilder:
     span = Span.of(now)
-    if subject == subject_of(SERVER_NAME):  # macOS refuses a server's certificate for more than 825 days
-        span = span.not_before(span.now - timedelta(days=LEAF_DAYS))
+    if subject == subject_of(SERVER_NAME):
+        span = span.not_before(span.now - _room_before(life))
     return (
         x509.CertificateBuilder()
         .subject_name(subject)
@@ -180,6 +181,13 @@ def _builder(
         .not_valid_before(span.earliest - BACKDATE)
         .not_valid_after(span.latest + life)
     )
+
+
+def _room_before(life: timedelta) -> timedelta:
+    """How much earlier than usual a server's certificate may begin, to allow for a clock that is ahead."""
+    year = timedelta(days=LEAF_DAYS)
+    room = MAX_SERVER_LIFE - BACKDATE - life
+    return year if room < timedelta() else min(room, year)  # a life beyond the limit is the operator's choice
 
 
 def _constrained(

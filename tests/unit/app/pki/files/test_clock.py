@@ -50,6 +50,27 @@ class ClockCase(SynchronousTestCase):
             self.assertTrue(each.not_valid_before_utc < on(day) < each.not_valid_after_utc, (each.subject, day))
 
 
+class ServerLifeTests(ClockCase):
+    """macOS refuses the certificate of a server that is valid for more than 825 days."""
+
+    def server_days(self) -> int:
+        certificate = read_certificate(self.files.server)
+        return (certificate.not_valid_after_utc - certificate.not_valid_before_utc).days
+
+    def test_two_years(self) -> None:
+        """A longer validity leaves less room for a wrong clock."""
+        self.config = load_config({"data-dir": str(self.config.data_dir), "self-signed-cert-validity": "2"}, {})
+        self.start(0)
+        self.assertEqual(self.server_days(), 824)
+
+    def test_clock_was_behind(self) -> None:
+        """A certificate that has had to cover both times is replaced when the clock is right."""
+        self.start(-6 * YEAR)
+        self.assertGreater(self.server_days(), 825)
+        self.start(-3 * YEAR)  # before the certificate is due
+        self.assertLess(self.server_days(), 825)
+
+
 class ConfirmationTests(ClockCase):
     def test_right_clock(self) -> None:
         """A clock that goes on steadily is believed, and certificates get their usual dates."""
