@@ -195,6 +195,7 @@ class Restore:
             "initial-cluster-token": f"{config.initial_cluster_token}-{request.id}",
         }
         arguments = [f"--{flag}={value}" for flag, value in options.items() if value]
+        arguments.append("--none-started")  # see finish()
         if config.log_in_storage:
             arguments.append("--log-in-storage")
         if request.bump_revision:

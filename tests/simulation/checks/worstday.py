@@ -6,7 +6,6 @@ from typing import Any
 
 from tests.simulation.machines.bucket import SimulatedBucket
 from tests.support.encryption import keyring
-from twistedkv.app.data.restoring import latest_trust
 from twistedkv.app.pki.cluster.records import authorities_of
 from twistedkv.app.pki.files.signing import date_of
 from twistedkv.app.pki.restoring import Outcome, Sources, plan_trust
@@ -14,7 +13,7 @@ from twistedkv.config.load import load_config
 from twistedkv.pb.certificates_pb2 import Issued
 from twistedkv.server.backup.archive import Archive
 from twistedkv.server.backup.place import BackupError
-from twistedkv.server.backup.trust import TrustCopy
+from twistedkv.server.backup.trust import TrustCopy, latest_trust
 from twistedkv.state.apply import Applier
 from twistedkv.state.cluster.register import Register
 

@@ -26,7 +26,7 @@ from twistedkv.server.backup.manual import snapshot_at
 from twistedkv.server.backup.place import BackupError
 from twistedkv.server.backup.replay import rebuilt
 from twistedkv.server.backup.spans import Target
-from twistedkv.server.backup.trust import TrustCopy, read_trust, trust_files
+from twistedkv.server.backup.trust import TrustCopy, latest_trust
 from twistedkv.server.snapshot.load import open_etcd_file
 from twistedkv.state.auth.store import ENABLED
 from twistedkv.storage.encryption.streams import AUTHORITY_CERTIFICATES
@@ -41,6 +41,7 @@ class Origin(NamedTuple):
     archive: Archive
     series: str
     is_newest: bool  # whether the snapshot has the newest moment of the series
+    may_have_own_series: bool = True  # see :class:`Sources`
 
 
 def trust_for(
@@ -61,34 +62,12 @@ def trust_for(
         sources = Sources(TrustCopy.in_snapshot(file, authority))
         has_users = dict(file.items("auth")).get(ENABLED) == b"\1"
     if origin is not None:
+        sources.may_have_own_series = origin.may_have_own_series
         sources.later = latest_trust(origin.archive, origin.series)
         if not sources.later and not origin.is_newest:
             _add_newest_moment(sources, origin, config)
         _add_other_series(sources, origin)
     return plan_trust(config, sources, ca, has_users=has_users, now=datetime.now(UTC))
-
-
-def latest_trust(archive: Archive, series: str) -> list[TrustCopy]:
-    """The trust files of a series. Only the latest has to be readable, because others may have a former key.
-
-    Raises:
-        BackupError: it is not.
-    """
-    listed = trust_files(archive, series)
-    if not listed:
-        return []
-    try:
-        latest = read_trust(archive, listed[-1])
-    except BackupError as error:
-        if listed[-1] not in trust_files(archive, series):  # a running member has replaced it during a rehearsal
-            return latest_trust(archive, series)
-        advice = "it has the latest CA and revocations, so move it away only if you can do without them"
-        raise BackupError(f"{error}; {advice}") from error
-    earlier = []
-    for file in listed[:-1]:
-        with suppress(BackupError):
-            earlier.append(read_trust(archive, file))
-    return [*earlier, latest]
 
 
 def _add_newest_moment(sources: Sources, origin: Origin, config: Config) -> None:

@@ -6,7 +6,7 @@ CA of them all, each key of that CA, and every revocation.
 
 All members of a new cluster must begin with the same register. So if several are restored one by one, their register
 depends only on what is the same for all: neither on the files in a data directory, nor on later series, one of which
-may be their own.
+may be their own. The operator can rule that out by starting none before all are restored.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from typing import Final
 from cryptography import x509
 
 from twistedkv.app.pki.cluster.records import authorities_of, described, id_of
-from twistedkv.app.pki.cluster.rotation import signer_of
+from twistedkv.app.pki.cluster.rotation import links_of, signer_of
 from twistedkv.app.pki.files.authority import find_authority, issuers_among
 from twistedkv.app.pki.files.directory import CertificateFileError, parse_keys
 from twistedkv.app.pki.files.signing import Issuer, subject_of
@@ -70,6 +70,7 @@ class Sources:
     snapshot: TrustCopy  # of the state that is restored
     later: list[TrustCopy] = field(default_factory=list)  # the latest of its series; none for a single file
     other_series: dict[str, list[TrustCopy]] = field(default_factory=dict)  # in the same place, of any cluster
+    may_have_own_series: bool = True  # whether other members of the new cluster may have started already
     warnings: list[str] = field(default_factory=list)
 
 
@@ -104,8 +105,24 @@ class _Current:
 
     def replaces(self, other: _Current) -> bool:
         """Whether this would be a later step in the replacement of ``other``, if both are of one cluster."""
-        is_first = not self.authorities or common_name(self.authorities[-1]) == CA_NAME
-        return not is_first and is_our_authority(self.authorities[-1]) and self._step() > other._step()
+        if not self.authorities or self.is_first or not is_our_authority(self.authorities[-1]):
+            return False
+        if other.is_first and not self._has_known(other.authorities[-1]):
+            return self.ends_after(other)  # it may be the new CA of a cluster that was restored without this one
+        return self._step() > other._step()
+
+    @property
+    def is_first(self) -> bool:
+        """Whether the latest CA has replaced none."""
+        return bool(self.authorities) and common_name(self.authorities[-1]) == CA_NAME
+
+    def ends_after(self, other: _Current) -> bool:
+        """Only its end tells the age of a first CA, because it begins early to allow for a wrong clock."""
+        return self.authorities[-1].not_valid_after_utc > other.authorities[-1].not_valid_after_utc
+
+    def _has_known(self, authority: x509.Certificate) -> bool:
+        replaced = [each.authority for each in links_of(self.record.authority)] if self.record else []
+        return authority in (*self.authorities, *replaced)
 
     def overlaps(self, other: _Current) -> bool:
         return any(each in other.authorities for each in self.authorities)
@@ -170,12 +187,12 @@ class _Planner:
     def _add_series(self, series: str, copies: Sequence[TrustCopy]) -> None:
         current = _current_in(copies)
         has_replaced = current.replaces(self._current)
-        if not self._is_alone:
+        if not self._is_alone and self._sources.may_have_own_series:
             of_members = {each.key for each in _of_members(self._copies)}
             if has_replaced or _revoked_keys(copies) - _revoked_keys(self._copies) - of_members:
                 self._warnings.append(
                     f"the series {series} has later revocations or a later CA, which this member lacks; to get them, "
-                    "restore a single member, and invite the others"
+                    "restore all members again with --none-started"
                 )
             return
         self._copies += copies
@@ -313,7 +330,7 @@ class _Planner:
             if record != snapshot.records.get(key):
                 changes[key] = record.SerializeToString(deterministic=True)
         level = max(each.feature_level for each in self._copies)
-        if self._current.record is not None and level > snapshot.feature_level:  # or the register could not change
+        if records and level > snapshot.feature_level:  # or the register could not change
             changes[FEATURE_LEVEL] = b"%d" % check_known(level)
         return changes
 
@@ -330,7 +347,7 @@ class _Planner:
         if all_revoked:
             files[REVOKED] = "".join(f"{each}\n" for each in sorted(all_revoked)).encode("latin-1")
 
-        files |= self._public_files()
+        files = self._public_files() | files  # the backup may have an earlier root.crt
         files[AUTHORITY_KEY] = b"".join(key_pem(each.key) for each in issuers)
         files[AUTHORITY_CERTIFICATES] = files.pop(AUTHORITY_CERTIFICATES)  # last, because it completes the CA
         return files
@@ -382,8 +399,7 @@ def _current_in(copies: Sequence[TrustCopy]) -> _Current:
     if not listed or registered.overlaps(in_files):
         return registered
     # Either the files are from before a replacement, or the cluster has had a new CA since an earlier restore.
-    are_files_newer = in_files.authorities[-1].not_valid_before_utc > registered.authorities[-1].not_valid_before_utc
-    return in_files if are_files_newer else registered
+    return in_files if registered.is_first or in_files.ends_after(registered) else registered
 
 
 def _record_for(authorities: Sequence[x509.Certificate], before: Record | None) -> Record | None:

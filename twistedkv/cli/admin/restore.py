@@ -71,6 +71,7 @@ class Request:
     series: str
     keyring: Keyring | None
     ca: Path | None
+    has_none_started: bool = False  # of the other members of the new cluster
 
 
 @dataclass(frozen=True, slots=True)
@@ -117,7 +118,9 @@ def _restore(request: Request, options: Mapping[str, str], *, bump_revision: int
             with progress("Replaying") as report:
                 source = opened.enter_context(rebuilt(archive, target, series, config, report))
             restored = source.restored
-            origin = Origin(archive, restored.series, is_newest=target == Target())
+            origin = Origin(
+                archive, restored.series, is_newest=target == Target(), may_have_own_series=not request.has_none_started
+            )
             token = _token_for(token, restored)
         else:
             source = opened.enter_context(request.open_single())

@@ -262,6 +262,9 @@ def snapshot_status(file: str, series: str, skip_hash_check: bool, **keys: str) 
 @_ca_option
 @click.option("--initial-cluster", metavar="NAME=URL,…", default="", help="All members of the new cluster.")
 @click.option(
+    "--none-started", is_flag=True, help="No member starts before all are restored, so later series' revocations count."
+)
+@click.option(
     "--initial-cluster-token", metavar="TEXT", default="etcd-cluster", show_default=True, help="Token of the cluster."
 )
 @click.option("--initial-advertise-peer-urls", metavar="URL,…", default="", help="Peer URLs of the member.")
@@ -279,6 +282,7 @@ def restore(
     index: int | None,
     series: str,
     ca: Path | None,
+    none_started: bool,
     log_in_storage: bool,
     skip_hash_check: bool,
     bump_revision: int,
@@ -311,6 +315,7 @@ def restore(
         series=series,
         keyring=keyring,
         ca=ca,
+        has_none_started=none_started,
     )
     with file_errors():
         restore_and_report(request, options, bump_revision)

@@ -135,6 +135,29 @@ def read_trust(archive: Archive, file: TrustFile) -> TrustCopy:
         raise BackupError(f"{path} is damaged: {error}") from error
 
 
+def latest_trust(archive: Archive, series: str) -> list[TrustCopy]:
+    """The trust files of a series. Only the latest has to be readable, because others may have a former key.
+
+    Raises:
+        BackupError: it is not.
+    """
+    listed = trust_files(archive, series)
+    if not listed:
+        return []
+    try:
+        latest = read_trust(archive, listed[-1])
+    except BackupError as error:
+        if listed[-1] not in trust_files(archive, series):  # a running member has replaced it during a rehearsal
+            return latest_trust(archive, series)
+        advice = "it has the latest CA and revocations, so move it away only if you can do without them"
+        raise BackupError(f"{error}; {advice}") from error
+    earlier = []
+    for file in listed[:-1]:
+        with suppress(BackupError):
+            earlier.append(read_trust(archive, file))
+    return [*earlier, latest]
+
+
 def _checksum(text: bytes) -> bytes:
     return hashlib.sha256(text).hexdigest().encode()
 

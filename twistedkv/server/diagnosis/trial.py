@@ -30,6 +30,7 @@ from twistedkv.server.backup.archive import Archive, place_at
 from twistedkv.server.backup.place import BackupError
 from twistedkv.server.backup.replay import restore_moment
 from twistedkv.server.backup.spans import Target
+from twistedkv.server.backup.trust import latest_trust
 from twistedkv.server.diagnosis.headroom import free_memory_bytes
 from twistedkv.server.diagnosis.rehearsals import LIMIT_S, MIN_FREE_DISK_BYTES, MIN_FREE_MEMORY_BYTES, Job, not_tested
 from twistedkv.server.etcdfiles.database import SnapshotDamagedError
@@ -85,6 +86,7 @@ def restore_newest(archive: Archive, series: str, backend: Backend) -> Rehearsal
             before = set(archive.backups())
             try:
                 restore_moment(archive, Target(), backend, config, series)
+                latest_trust(archive, series)  # a restore refuses to go without it
                 break
             except BackupError:
                 if not attempts_left or before == set(archive.backups()):

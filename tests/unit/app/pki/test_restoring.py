@@ -6,6 +6,7 @@ import shlex
 import signal
 import tempfile
 from contextlib import closing
+from dataclasses import replace
 from datetime import timedelta
 from pathlib import Path
 
@@ -20,6 +21,7 @@ from tests.support.storage.databases import sqlite_at
 from twistedkv.app.pki.cluster.records import authorities_of, described, id_of
 from twistedkv.app.pki.files.directory import Certificates, read_certificate
 from twistedkv.app.pki.files.signing import Issuer, is_signed_by
+from twistedkv.app.pki.files.span import Span
 from twistedkv.cli.failures import SignalError
 from twistedkv.cli.main import main
 from twistedkv.pb.certificates_pb2 import CLIENTS, STEADY, Authority, Issued, Progress, Record
@@ -193,7 +195,7 @@ class EncryptedTests(RestoreCase):
 
     def test_authority_that_began_anew(self) -> None:
         """A cluster that was restored without its CA keeps its new one, whatever the register and older series say."""
-        anew = Issuer.create(CA_NAME, real_now())
+        anew = Issuer.create(CA_NAME, replace(Span.of(real_now()), earliest=real_now() - timedelta(days=700)))
         self.add_trust(self.pki_with("anew", anew), authority(self.old), *self.known)
         self.add_snapshot(LATER_SERIES)
         self.replace_authority(LATER_SERIES)
@@ -255,6 +257,31 @@ class EncryptedTests(RestoreCase):
         self.data = self.directory / "third"
         self.restored(*SEVERAL)
         self.assertEqual(self.identity.keys() & first[1].keys(), set())
+
+    def test_several_members_of_which_none_has_started(self) -> None:
+        """A later series cannot be their own, so they get its CA and its revocations."""
+        self.add_trust(self.member, authority(self.old), *self.known)
+        self.add_snapshot(LATER_SERIES, time_s=5000)
+        self.replace_authority(LATER_SERIES)
+        register = self.restored(*SEVERAL, "--none-started")
+        self.assert_trusts(register, self.new)
+        self.assertIn(THIEF, register.revoked)
+
+    def test_records_without_a_record_of_the_authority(self) -> None:
+        """They get their feature level, or nobody could revoke them."""
+        self.snapshot.unlink()
+        self.add_snapshot(SERIES)
+        self.add_trust(self.member, client(SHOP))
+        self.restored()
+        self.assertEqual(int(self.stored[FEATURE_LEVEL]), CERTIFICATE_REGISTER)
+
+    def test_root_of_an_earlier_restore(self) -> None:
+        """Its certificate is backed up once its key is deleted, and must not replace the new one."""
+        (self.member / "root.crt").write_text("earlier")
+        self.add_trust(self.member, authority(self.old))
+        self.restored()
+        root = x509.load_pem_x509_certificate((self.data / "pki" / "root.crt").read_bytes())
+        self.assertTrue(is_signed_by(root, self.old.certificate))
 
     def test_several_members_from_a_file(self) -> None:
         """They get the CA, but may also be given the files of the old members afterwards."""

@@ -14,6 +14,7 @@ from twistedkv.errors import StoppedError
 from twistedkv.pb.diagnosis_pb2 import Rehearsal
 from twistedkv.server.backup.archive import Archive
 from twistedkv.server.backup.names import Backup, Piece
+from twistedkv.server.backup.trust import TrustFile
 from twistedkv.server.diagnosis.rehearsals import DIRECTORY_NAME, HANGS_S, RECENT_S, Rehearsals
 from twistedkv.server.diagnosis.trial import restore_newest
 from twistedkv.state.cluster.levels import level_entry
@@ -141,6 +142,14 @@ class TrialTests(RehearsalCase):
         result = self.restored(NEW)
         self.assertEqual(result.outcome, Rehearsal.FAILED)
         self.assertIn(keyring(OLD).current, result.reason)
+
+    def test_damaged_trust(self):
+        """A restore would refuse it."""
+        file = TrustFile(50, 9, _SERIES)
+        self.place.write(file.name, [b"damaged"])
+        result = self.restored(OLD)
+        self.assertEqual(result.outcome, Rehearsal.FAILED)
+        self.assertIn(file.name, result.reason)
 
     def test_damage(self):
         """The reason names the damaged snapshot or piece."""
