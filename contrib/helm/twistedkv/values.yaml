@@ -78,6 +78,8 @@ extraVolumes: []
 disruptionBudget: true
 
 # Timings and thresholds of the probes. A start may take ten minutes, because a member first loads all keys.
+# A pod that has waited or restored has already passed its startup probe. If its member then needs longer than the
+# liveness probe allows, it is restarted once; raise liveness.failureThreshold to avoid that.
 probes:
   startup: {periodSeconds: 2, failureThreshold: 300, timeoutSeconds: 5}
   liveness: {periodSeconds: 10, failureThreshold: 6, timeoutSeconds: 5}
