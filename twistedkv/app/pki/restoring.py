@@ -347,7 +347,7 @@ class _Planner:
         if all_revoked:
             files[REVOKED] = "".join(f"{each}\n" for each in sorted(all_revoked)).encode("latin-1")
 
-        files = self._public_files() | files  # the backup may have an earlier root.crt
+        files = {**self._public_files(), **files}  # the backup may have an earlier root.crt
         files[AUTHORITY_KEY] = b"".join(key_pem(each.key) for each in issuers)
         files[AUTHORITY_CERTIFICATES] = files.pop(AUTHORITY_CERTIFICATES)  # last, because it completes the CA
         return files
