@@ -64,10 +64,21 @@ def trust_for(
     if origin is not None:
         sources.may_have_own_series = origin.may_have_own_series
         sources.later = latest_trust(origin.archive, origin.series)
+        if not sources.later and ca is None:
+            _warn_of_missing_files(sources, origin)
         if not sources.later and not origin.is_newest:
             _add_newest_moment(sources, origin, config)
         _add_other_series(sources, origin)
     return plan_trust(config, sources, ca, has_users=has_users, now=datetime.now(UTC))
+
+
+def _warn_of_missing_files(sources: Sources, origin: Origin) -> None:
+    """An earlier release or ``snapshot save`` has written none, or they were not copied with the snapshots."""
+    if sources.snapshot.records or sources.snapshot.files:
+        sources.warnings.append(
+            f"{origin.archive.place} has no file changes/{origin.series}/trust-…, so later revocations and a later CA "
+            "may be missing; restore from a place with the whole folder changes, or add --ca with the latest pki"
+        )
 
 
 def _add_newest_moment(sources: Sources, origin: Origin, config: Config) -> None:

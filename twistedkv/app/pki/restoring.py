@@ -220,10 +220,17 @@ class _Planner:
         if not self._fits(given):
             raise CertificateFileError(
                 f"{directory} has the CA {names_of(given.authorities)}, but the cluster's current CA is "
-                f"{names_of(self._current.authorities)}; use a copy of pki that has this one, or leave out --ca"
+                f"{names_of(self._current.authorities)}; {self._advice_for(given)}"
             )
         self._add_directory(copy)
         self._is_like_etcdutl = False
+
+    def _advice_for(self, given: _Current) -> str:
+        """What to do if the CA of ``--ca`` is not that of the restored series."""
+        for series, copies in self._sources.other_series.items():
+            if _current_in(copies).overlaps(given):
+                return f"if your clients still have the former, restore the series that had it, with --series {series}"
+        return "use a copy of pki that has this one, or leave out --ca"
 
     def add_own(self, directory: Path) -> None:
         """Consider the certificates that the data directory has already."""

@@ -290,6 +290,9 @@ async def check_confirmations(channel: Channel, confirmations: Sequence[pb.Confi
             f"the revocation is recorded, but the certificates may still be accepted by {', '.join(doubtful)}",
             hint="reconnect, upgrade or stop each of these members; then run this command again",
         )
+    confirmed = [each.member for each in confirmations if each.outcome == pb.Confirmation.CONFIRMED]
+    if confirmed:
+        _say(f"Confirmed by {', '.join(confirmed)}.")
 
 
 async def _are_closed(channel: Channel, urls: Sequence[str]) -> bool:

@@ -28,15 +28,15 @@ from twistedkv.server.backup.archive import Archive, Fetched
 from twistedkv.server.backup.bucket import SCHEME
 from twistedkv.server.backup.location import Location
 from twistedkv.server.backup.replay import Rebuilt, Restored, rebuilt
-from twistedkv.server.backup.spans import Target
+from twistedkv.server.backup.spans import Target, spans_of
 from twistedkv.server.etcdfiles.saved import verify_checksum
 from twistedkv.storage.keyring import Keyring
 from twistedkv.storage.wal.files import WAL
 
 _WITHOUT_CA: Final = (
-    "Restore again with --ca and a copy of an old member's pki directory. Otherwise the member creates a new CA, and "
-    "every client needs a new invitation. If you bring certificates yourself, nothing is renewed until you run "
-    "`tkv certs adopt`."
+    "Restore into an empty data directory with --ca and a copy of an old member's pki directory. Otherwise the member "
+    "creates a new CA, and every client needs a new invitation. If you bring certificates yourself, nothing is renewed "
+    "until you run `tkv certs adopt`."
 )
 _OUTCOMES: Final = {
     Outcome.RESTORED: "The CA {was} restored: {names}. Clients keep their certificates. Revoked keys: {revoked}.",
@@ -79,6 +79,7 @@ class _Result:
     config: Config
     restored: Restored | None  # None for a single snapshot
     trust: RestoredTrust
+    highest_revision: int  # of all series in the place
 
 
 def restore_and_report(request: Request, options: Mapping[str, str], bump_revision: int) -> None:
@@ -87,6 +88,8 @@ def restore_and_report(request: Request, options: Mapping[str, str], bump_revisi
     config = result.config
     _show_restored(request.name, config, options.get("wal-dir"))
     _show_outcome(request, result, is_rehearsal=False)
+    if bump_revision and result.restored is not None:
+        _warn_of_reused_revisions(result.restored, bump_revision, result.highest_revision)
     if not config.has_others and "initial-advertise-peer-urls" not in options:  # or we do not know where it listens
         command = _start_command(config, options, backup_dir=request.name if result.restored else "")
         click.echo(f"Start the member with:\n  {shlex.join(command)}", err=True)
@@ -109,6 +112,7 @@ def _restore(request: Request, options: Mapping[str, str], *, bump_revision: int
     config = load_config(options, {})
     token = config.initial_cluster_token
     restored = origin = None
+    highest_revision = 0
     source: Fetched | Rebuilt
     with ExitStack() as opened:
         if request.location is not None and request.location.is_whole_place:
@@ -122,6 +126,7 @@ def _restore(request: Request, options: Mapping[str, str], *, bump_revision: int
                 archive, restored.series, is_newest=target == Target(), may_have_own_series=not request.has_none_started
             )
             token = _token_for(token, restored)
+            highest_revision = max((each.end.revision for each in spans_of(archive)), default=0)
         else:
             source = opened.enter_context(request.open_single())
         report = opened.enter_context(progress("Restoring"))
@@ -132,7 +137,7 @@ def _restore(request: Request, options: Mapping[str, str], *, bump_revision: int
         config = load_config(options | {"initial-cluster-token": token + trust.digest}, {})
         written = replace(trust, files={}) if is_rehearsal else trust  # TMPDIR is no place for the CA's key
         restore_member(config, source.path, wal_dir, bump_revision=bump_revision, progress=report, trust=written)
-    return _Result(config, restored, trust)
+    return _Result(config, restored, trust, highest_revision)
 
 
 def _token_for(token: str, restored: Restored) -> str:
@@ -150,6 +155,16 @@ def _show_restored(name: str, config: Config, wal_dir: str | None) -> None:
     elif not WAL.exists(config.wal_directory):
         text += f"; start the member with --wal-dir={wal_dir}"
     click.echo(text, err=True)
+
+
+def _warn_of_reused_revisions(restored: Restored, bump_revision: int, highest: int) -> None:
+    """``highest`` is the highest revision in the place. A series from an earlier restore has had a bump of its own."""
+    if restored.moment.revision + bump_revision <= highest:
+        click.echo(
+            f"Warning: the backups reach revision {highest}. If your clients have got that far, they would see "
+            f"revisions twice; then restore again with --bump-revision={highest + bump_revision}.",
+            err=True,
+        )
 
 
 def _show_outcome(request: Request, result: _Result, *, is_rehearsal: bool) -> None:

@@ -101,7 +101,7 @@ class Pipeline:
             self._alive()
             return
         if reply.status == 403 and _REMOVED in reply.body:
-            _log.error("{remote:x} reports that this member was removed from the cluster", remote=self._remote)
+            _log.debug("{remote:x} reports that this member was removed from the cluster", remote=self._remote)
             self._context.receiver.removed()
         self._lost(f"status {reply.status} {reply.text}")
 

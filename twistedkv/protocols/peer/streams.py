@@ -296,7 +296,7 @@ class StreamReader:
         status, text = self._status, self._error.decode("latin-1").strip()
         if status == 410:
             self._running = False
-            _log.error("{remote:x} reports that this member was removed from the cluster", remote=self._remote)
+            _log.debug("{remote:x} reports that this member was removed from the cluster", remote=self._remote)
             self._receiver.removed()
         elif status == 412 and text == CLUSTER_ID_MISMATCH:
             # Bitnami's script deletes the data directory when it finds this key in the log. So, as in etcd

@@ -79,10 +79,10 @@ class RestoreCase(SynchronousTestCase):
         (directory / "ca.key").write_bytes(b"".join(key_pem(each.key) for each in issuers))
         return directory
 
-    def add_snapshot(self, series: str, *records: Record, time_s: int = 1000) -> Path:
+    def add_snapshot(self, series: str, *records: Record, time_s: int = 1000, revision: int = 7) -> Path:
         contents = buckets()
         contents[b"cluster"] = {**contents[b"cluster"], **{key_of(each): each.SerializeToString() for each in records}}
-        backup = Taken(time_s, time_s, 7, 0, 9, 9, series).as_backup(is_compressed=False)
+        backup = Taken(time_s, time_s, revision, 0, 9, 9, series).as_backup(is_compressed=False)
         Archive(Directory(self.place), self.keyring, self.member).write(backup.name, [saved(contents)])
         return self.place / backup.name
 
@@ -179,6 +179,21 @@ class EncryptedTests(RestoreCase):
         register = self.restored("--at=1970-01-01T00:16:40Z")
         self.assert_trusts(register, self.new)
         self.assertIn(THIEF, register.revoked)
+
+    def test_snapshots_that_were_copied_alone(self) -> None:
+        """The operator learns that the trust may be outdated."""
+        self.restored()
+        self.assertIn(f"changes/{SERIES}/trust-", self.said)
+        self.add_trust(self.member, authority(self.old))
+        self.data = self.directory / "second"
+        self.restored()
+        self.assertNotIn("Warning", self.said)
+
+    def test_bump_below_another_series(self) -> None:
+        """The operator learns of a bump that is enough."""
+        self.add_snapshot(LATER_SERIES, time_s=5000, revision=500)
+        self.restored("--bump-revision=100", "--mark-compacted")
+        self.assertIn("--bump-revision=600", self.said)
 
     def test_series_that_was_restored_from_this_one(self) -> None:
         """Its CA and its revocations count. Those of another cluster in the same place do not."""
@@ -369,6 +384,14 @@ class PlainTests(RestoreCase):
         register = self.restored(f"--ca={later}")
         self.assert_trusts(register, self.new)
         self.assertEqual(register.revoked, {SHOP, THIEF, self.peer.key})
+
+    def test_authority_of_another_series(self) -> None:
+        """The refusal names that series."""
+        self.add_trust(self.member, authority(self.old))
+        self.add_snapshot(LATER_SERIES, time_s=5000)
+        other = self.pki_with("other", Issuer.create(CA_NAME, real_now()))
+        self.add_trust(other, series=LATER_SERIES)
+        self.assertIn(f"--series {LATER_SERIES}", self.refusal(f"--ca={other}"))
 
     def test_file_from_before_the_given_authority(self) -> None:
         """The later CA is used, but the command does not claim that it has checked it."""
