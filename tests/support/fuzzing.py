@@ -356,7 +356,7 @@ def _read_token(data: bytes) -> None:
 def _rest_seeds() -> list[bytes]:
     txn = b'{"if":[{"key":"a","version":1,"operator":"<"}],"then":[{"op":"put","key":"a","value_base64":"/w=="}]}'
     return [
-        request("/kv/a%2Fb?ttl=1m30s", b"v", "PUT", 'If-None-Match: W/"1", "2"', "Authorization: Basic YTpi"),
+        request("/kv/a%2Fb?ttl=1m30s", b"v", "PUT", 'If-None-Match: W/"1", "", 2', "Authorization: Basic YTpi"),
         request("/kv?key=a+b&at=2026-12-17T14:00:05+01:00", b"", "GET", "If-Match: *", "Origin: http://x"),
         request("/kv/a/?prefix=%FF&recursive=true&limit=5&start=b&rev=1&wait=0.5s", b"", "GET"),
         request("/kv/?at=90m", b"", "GET", STREAM, "Last-Event-ID: 1.2"),

@@ -86,7 +86,7 @@ def _tags(name: str, value: str, *, counts_weak: bool) -> tuple[str, ...]:
         if element is None or len(tags) == MAX_TAGS:
             raise invalid(f'{name} must be * or up to {MAX_TAGS} ETags such as "7", not {quoted(value)}.')
         position = element.end()
-        tag = element["tag"] or element["bare"]
+        tag = element["tag"] or element["bare"] or ""
         if tag.strip("'") == ANY:  # quoted by mistake; as a tag that nothing has, it would let a lock be overwritten
             tag = ANY
         if tag and (counts_weak or not element["weak"]):

@@ -106,6 +106,7 @@ class ConditionTests(RestCase):
             'If-Match: "1"': (False, False),
             f'If-Match: "{"9" * 30}"': (False, False),
             "If-Match: ": (False, False),
+            'If-Match: ""': (False, False),
             "If-None-Match: *": (False, True),
             'If-None-Match: "x", W/"{0}"': (False, True),
             'If-None-Match: "0", "1"': (True, True),
