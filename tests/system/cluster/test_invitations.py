@@ -244,7 +244,7 @@ class JoinTests(_Case):
             refused = self.member("c", "--join", member).run_to_end()
             self.assertEqual(refused.returncode, 2)
             self.assertRegex(refused.stderr, rf"\A(\d{{4}}-.*\n)*twistedkv: .*{fact}.*\n\Z")  # after the log
-            self.assert_fails(ended := self.attempt("login", user, "--directory=again"), fact)
+            self.assert_fails(ended := self.attempt("login", user, "--directory=again", "--profile=again"), fact)
             for token in used:
                 self.assert_secret(token, (refused.stdout + refused.stderr).encode(), ended.stderr)
         self.tkv(*self.admin("user", "invite", "bob").split()[1:], "--directory=again")  # the failures do not block it
