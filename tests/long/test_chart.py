@@ -10,6 +10,8 @@ import tarfile
 from collections.abc import Sequence
 from datetime import UTC, datetime
 
+from cryptography.x509 import load_pem_x509_certificates
+
 from tests import ROOT
 from tests.support.chart import CERT_MANAGER, ChartCase, Pod
 from tests.support.pki import ensure_certificates
@@ -139,7 +141,9 @@ class ReleaseTests(ChartCase):
         pods = self.pods(CLAIM, "--set=restore.id=monday,certificates.caSecret=current")
         start_together(pods)
         self.assert_greeting(pods, "hello")
-        self.assertEqual((pods[2].working_directory / "pki" / "ca.crt").read_bytes(), current["ca.crt"])
+        trusted = load_pem_x509_certificates((pods[2].working_directory / "pki" / "ca.crt").read_bytes())
+        # The member may have dropped the old CA from its file only after the copy was made.
+        self.assertEqual(trusted, load_pem_x509_certificates(current["ca.crt"])[-1:])
 
     def test_lost_ca(self) -> None:
         """A new CA, which no client trusts, is used only on request."""
