@@ -51,7 +51,7 @@ class _Page(NamedTuple):
 
 
 class _Directory(DataSet):
-    """One directory whose keys have values of 256 bytes."""
+    """One directory whose keys have values of 256 bytes. Each subclass defines ``all_keys`` and ``entries``."""
 
     servers = OURS
     keys: ClassVar[int] = 1_000_000
