@@ -17,6 +17,7 @@ from tests.support.storage.databases import WithBackend, start_python
 from tests.support.storage.migrations import MigrationCases
 from twistedkv.storage.backend import BackendError, Batch, Bucket
 from twistedkv.storage.contract import EVERYTHING, FROM_KEY, BackendContract, put, tombstone
+from twistedkv.storage.postgresql import binarycopy
 from twistedkv.storage.postgresql import dialect as postgresql
 from twistedkv.storage.postgresql.dialect import MIN_ROWS_TO_COPY, PostgreSQL
 from twistedkv.storage.postgresql.locks import ADVISORY_LOCK, keys_of
@@ -189,7 +190,7 @@ class CostTests(CostCases, OnPostgreSQL, SynchronousTestCase):
 
     def test_copy_in_parts(self) -> None:
         """Rows arrive unchanged if they are sent in several parts."""
-        self.patch(postgresql, "COPIED_BYTES", 200)
+        self.patch(binarycopy, "COPIED_BYTES", 200)
         rows = [put(main, b"key", bytes(main * 10)) for main in range(1, 30)]
         self.backend.write(Batch(rows))
         self.assertEqual(self.backend.scan(0, EVERYTHING, 100), rows)

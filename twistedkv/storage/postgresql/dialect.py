@@ -10,7 +10,6 @@ import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from itertools import chain
-from struct import Struct
 from threading import Lock, Thread, Timer
 from time import monotonic
 from typing import TYPE_CHECKING, Any
@@ -49,10 +48,11 @@ from twistedkv.storage.backend import (
     RevisionRow,
     Size,
 )
-from twistedkv.storage.checksums import with_checksums
+from twistedkv.storage.postgresql.advice import with_advice
+from twistedkv.storage.postgresql.binarycopy import copied
 from twistedkv.storage.postgresql.copies import allow_copies
 from twistedkv.storage.postgresql.locks import ADVISORY_LOCK, keys_of
-from twistedkv.storage.postgresql.url import ENCODING, LOCATION
+from twistedkv.storage.postgresql.url import LOCATION
 from twistedkv.storage.postgresql.views import PostgreSQLExpressions
 from twistedkv.storage.sql.dialect import IN_USE, Query, SeekingDialect, constant
 from twistedkv.storage.sql.schema import (
@@ -85,7 +85,6 @@ UNDEFINED_FILE = "58P01"
 # A missing library or an unmounted tablespace has that state, too. The path is the same in all languages.
 TABLE_FILE = re.compile(r"\bbase/\d+/\d+")
 MIN_ROWS_TO_COPY = 10  # from this number on, COPY is faster than INSERT; with 1,000 rows three times as fast
-COPIED_BYTES = 1 << 20  # are joined and sent at a time
 ROWS_PER_FETCH = 256  # the driver keeps the interpreter lock while it converts them
 
 IMITATIONS = {  # servers that speak the protocol, and what they lack without reporting an error
@@ -136,59 +135,6 @@ _SEES_OLDER = """SELECT coalesce(max(age(id)) >= age(%(id)s::text::xid), false) 
     UNION ALL SELECT backend_xmin FROM pg_stat_activity WHERE datname IS NULL OR datname = current_database()
     UNION ALL SELECT xmin FROM pg_replication_slots
 ) AS held (id)"""
-
-# https://www.postgresql.org/docs/current/sql-copy.html, "Binary Format": a length precedes each column.
-_COPY_HEADER = b"PGCOPY\n\xff\r\n\0" + bytes(8)
-_COPY_TRAILER = b"\xff\xff"
-_BEFORE_KEY = Struct(">hiqi")  # number of columns, revision, length of the key
-_BEFORE_VALUE = Struct(">iqiqiqi")  # create revision, version, lease, length of the value
-_AFTER_VALUE = Struct(">i?iq")  # tombstone, checksum
-# What to do about an error, by a part of its message, because libpq has no codes for failed connections, and one code
-# stands for all missing rights. The first match counts. {name} is the group in the pattern.
-ADVICE_BY_TEXT = (
-    (
-        "password authentication failed|no password supplied",
-        f"check user and password in --storage; {ENCODING}",
-    ),
-    ("(?:Peer|Ident) authentication failed", "run the member as the system user {user}, or change pg_hba.conf"),
-    ('role "(.*?)" does not exist', "create it: CREATE ROLE {name} LOGIN PASSWORD '…'"),
-    ('role "(.*?)" is not permitted to log in', "allow it: ALTER ROLE {name} LOGIN"),
-    ('database "(.*?)" does not exist', "name another one in --storage, or run CREATE DATABASE {name} OWNER {user}"),
-    ('permission denied for database "(.*?)"', "as its owner, run GRANT CONNECT ON DATABASE {name} TO {user}"),
-    ("pg_hba.conf", "allow this connection in the server's pg_hba.conf"),
-    ("too many (?:conn|clients)|connection slots", "end other sessions, or raise the server's limit"),
-    ("root certificate file|certificate verify failed", "set sslrootcert in --storage to the file of the server's CA"),
-    ("does not match host name", "use a name from the server's certificate as the host in --storage"),
-    ("server does not support SSL", "turn on ssl on the server, or change sslmode in --storage"),
-    ("invalid connection option", "remove it from --storage; write a setting of the server as options=-cNAME%3DVALUE"),
-    ("definition of service|service file", "check service in --storage, and ~/.pg_service.conf or PGSERVICEFILE"),
-    ("the database system is", "start the member again when the server is ready"),
-    (
-        "session is read-only|in hot standby mode",
-        "name the primary server in --storage, or all servers: postgresql://user@host1:5432,host2:5432/database",
-    ),
-    (
-        "^(?:connection|failed to resolve) .*(?:refused|timeout|timed out|No such file|No route|unreachable|Errno)",
-        "check host and port in --storage, and that the server is running",
-    ),
-    (
-        "^permission denied for schema (.*)",
-        "as its owner, run in this database: GRANT CREATE, USAGE ON SCHEMA {name} TO {user}",
-    ),
-    (
-        "^must be owner of |^permission denied for (?:table|relation) ",
-        "as their owner, run for each table of the member: ALTER TABLE … OWNER TO {user}",
-    ),
-)
-DAMAGED = "its disk may be faulty; restore a backup, or replace this member of the cluster"
-ADVICE = {  # by SQLSTATE
-    "25006": "name the primary server in --storage, and check its default_transaction_read_only",
-    # Without USAGE on a schema, it is not even found.
-    "3F000": "create the schema that search_path names, or run GRANT CREATE, USAGE ON SCHEMA … TO {user}",
-    "53100": "make room on the disk of the database server",
-    "XX001": DAMAGED,
-    "XX002": DAMAGED,
-}
 
 _log = Logger()
 
@@ -424,7 +370,7 @@ class PostgreSQL(SeekingDialect):
         driver: Any = connection.connection.driver_connection
         try:
             with driver.cursor() as cursor, cursor.copy(f"COPY {revisions.name} FROM STDIN (FORMAT BINARY)") as copy:
-                for data in _copied(rows):
+                for data in copied(rows):
                     copy.write(data)
         except connection.dialect.loaded_dbapi.Error as error:  # SQLAlchemy does not know this statement
             raise DBAPIError("COPY", None, error) from error
@@ -525,16 +471,7 @@ class PostgreSQL(SeekingDialect):
             return "another session has locked a table or a row of this member; pg_locks shows which"
         if isinstance(cause, ImportError):
             return super()._reason(cause)
-        reason = " ".join(str(cause).partition("\n")[0].split())  # further lines repeat it, or are for developers
-        advice, name = ADVICE.get(getattr(cause, "sqlstate", None) or "", ""), ""
-        for pattern, text in ADVICE_BY_TEXT:
-            if found := re.search(pattern, reason):
-                advice, name = text, found[found.lastindex or 0]
-                break
-        if not advice:
-            return reason
-        quote = dialect().identifier_preparer.quote
-        return f"{reason}; {advice.format(user=quote(self._user), name=quote(name or '…'))}"
+        return with_advice(cause, self._user)
 
 
 def head(key: ColumnElement[bytes]) -> ColumnElement[bytes]:
@@ -559,21 +496,6 @@ def check_replicated(connection: Connection) -> None:
         session.check_replicated()
     except connection.dialect.loaded_dbapi.Error as error:
         raise OperationalError("COMMIT", None, error) from error
-
-
-def _copied(rows: Iterable[RevisionRow]) -> Iterator[bytes]:
-    """The rows in the binary format of COPY, in parts."""
-    data = bytearray(_COPY_HEADER)
-    for revision, key, create_revision, version, lease, value, tombstone, checksum in with_checksums(rows):
-        data += _BEFORE_KEY.pack(8, 8, revision, len(key))
-        data += key
-        data += _BEFORE_VALUE.pack(8, create_revision, 8, version, 8, lease, len(value))
-        data += value
-        data += _AFTER_VALUE.pack(1, tombstone, 8, checksum)
-        if len(data) >= COPIED_BYTES:
-            yield bytes(data)
-            data.clear()
-    yield bytes(data + _COPY_TRAILER)
 
 
 def _array(joined: ColumnElement[str]) -> ColumnElement[Sequence[int]]:
