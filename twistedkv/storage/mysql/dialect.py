@@ -25,7 +25,7 @@ from twistedkv.storage.backend import BackendError, DatabaseInUseError, Database
 from twistedkv.storage.mysql import advice
 from twistedkv.storage.mysql.url import MySQLURL
 from twistedkv.storage.mysql.views import MySQLExpressions
-from twistedkv.storage.sql.dialect import IN_USE, Dialect, constant
+from twistedkv.storage.sql.dialect import IN_USE, DirectDialect, constant
 from twistedkv.storage.sql.schema import HEAD_BYTES, STATE, key_revisions, log_metadata, metadata, view_queries
 
 if TYPE_CHECKING:
@@ -83,7 +83,7 @@ class ReplacedError(MustStopError):
     """Another process owns the database. This one must not go on serving from its memory and its WAL."""
 
 
-class MySQL(Dialect):
+class MySQL(DirectDialect):
     """The first server in the URL that accepts writes, through PyMySQL.
 
     An index can have 3,072 bytes, so ``key_revisions`` has the head and a hash in place of a long key.

@@ -326,7 +326,7 @@ class SQLBackend:
             return self._dialect.size(connection)
 
     def defragment(self) -> bool:
-        with self._connected() as connection:
+        with self._connected() as connection, self._dialect.maintenance(connection):
             return self._dialect.defragment(connection)
 
     @property
@@ -354,7 +354,8 @@ class SQLBackend:
                 converted = None if stored is None else convert(stored)
                 if converted != stored:
                     connection.execute(update(authority).where(authority.c.key == stored).values(key=converted))
-            return self._dialect.erase(connection, tables)
+            with self._dialect.maintenance(connection):
+                return self._dialect.erase(connection, tables)
 
     def quick_check(self) -> None:
         """Compare the newest rows with their entries. A read by key cannot verify an entry that it does not find."""
@@ -486,7 +487,9 @@ class SQLBackend:
         if self._engine is None:
             raise InvariantError(f"{self._dialect.display_url} is not open")
         try:
-            yield self._connection or self._connect(self._engine)
+            connection = self._connection or self._connect(self._engine)
+            yield connection
+            self._dialect.end_call(connection)
         except BaseException as error:
             self._roll_back()
             if isinstance(error, _FAILURES):

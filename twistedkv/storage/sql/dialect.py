@@ -1,8 +1,11 @@
 """The differences between databases: connecting, locking, types, long keys, upserts, syncing, sizes and errors.
 
-All but a few methods have a portable default, which a database overrides if it is wrong or slow there.
+All but two methods of :class:`Dialect` have a portable default, which a database overrides if it is wrong or slow
+there. The defaults use only what SQLAlchemy promises for every driver: its transactions, placeholders, types, results
+and errors. So every statement begins a transaction. Write only within :meth:`Dialect.transaction`, and call
+:meth:`Dialect.end_call` after reading.
 
-Connections are in autocommit mode; :meth:`Dialect.transaction` starts transactions explicitly.
+:class:`DirectDialect` is faster, because it bypasses SQLAlchemy, but it works only with some drivers.
 """
 
 from __future__ import annotations
@@ -33,7 +36,7 @@ from sqlalchemy import (
     literal_column,
     select,
 )
-from sqlalchemy.exc import DBAPIError, OperationalError, SQLAlchemyError
+from sqlalchemy.exc import DBAPIError, InterfaceError, OperationalError, SQLAlchemyError
 from sqlalchemy.types import TypeEngine
 
 from twistedkv.storage.backend import (
@@ -54,6 +57,8 @@ Query: TypeAlias = "Select[*tuple[Any, ...]]"
 
 NO_LIMIT = 1 << 62  # of rows or bytes; no database reaches it
 IN_USE = "another member uses this database; each member needs its own"
+# For a consistent read, best first. SERIALIZABLE is last because some databases implement it by blocking writers.
+READING_LEVELS = ("SNAPSHOT", "REPEATABLE READ", "SERIALIZABLE")
 
 
 def disconnect(connection: Connection) -> None:
@@ -65,6 +70,43 @@ def disconnect(connection: Connection) -> None:
 def constant(number: int) -> ColumnElement[int]:
     """A number in the text of a statement, where the planner sees it, and where it costs nothing at each execution."""
     return literal_column(str(number), Integer)
+
+
+def _begin(connection: Connection) -> None:
+    connection.begin()
+    # Python's sqlite3 delays BEGIN until the first change of a row, which would leave out reads and new tables.
+    if connection.dialect.name == "sqlite":
+        driver = connection.connection.driver_connection
+        if not getattr(driver, "in_transaction", True):
+            connection.exec_driver_sql("BEGIN")
+
+
+def _isolation_levels(connection: Connection) -> Sequence[str]:
+    """The levels that SQLAlchemy can set on this connection."""
+    driver: Any = connection.connection.dbapi_connection
+    if connection.default_isolation_level is None:  # the list may then be inherited from another database's dialect
+        return ()
+    try:
+        return connection.dialect.get_isolation_level_values(driver)
+    except NotImplementedError:
+        return ()
+
+
+@contextmanager
+def _autocommit(connection: Connection) -> Iterator[None]:
+    """Run the block without transactions."""
+    usual: Any = connection.default_isolation_level
+    connection.execution_options(isolation_level="AUTOCOMMIT")
+    try:
+        yield
+    finally:
+        try:
+            connection.rollback()
+            if not connection.invalidated:  # otherwise this would connect again
+                connection.execution_options(isolation_level=usual)
+        except BaseException:
+            connection.invalidate()  # later writes would not be atomic
+            raise
 
 
 class Dialect(ABC):
@@ -116,25 +158,30 @@ class Dialect(ABC):
         def connected(connection: Any, _record: object) -> None:
             try:
                 on_connect(connection)
+                self._end_setup(connection)
             except BaseException:
                 connection.close()  # otherwise it would keep its locks as long as the exception is referenced
                 raise
 
-        # "format" and "qmark" are positional, so rows can be passed to the driver as tuples.
         engine = create_engine(
             url or self.url,
-            isolation_level="AUTOCOMMIT",
             poolclass=NullPool,
-            paramstyle=self.paramstyle,
             connect_args=connect_args or self.connect_args,
             hide_parameters=True,  # keep users' data out of error messages
             execution_options={"display_url": self.display_url, "twistedkv": self},  # see schema.dialect_of()
+            **self.engine_options(),
         )
         event.listen(engine, "do_connect", self._add_password)
         event.listen(engine, "connect", connected)
         return engine
 
-    paramstyle: str  # of the driver: "qmark" or "format"
+    def engine_options(self) -> dict[str, Any]:
+        """Further arguments for SQLAlchemy's ``create_engine``."""
+        return {}
+
+    def _end_setup(self, connection: Any) -> None:
+        connection.commit()  # otherwise the first rollback would undo the settings
+
     connect_args: dict[str, Any] = {}
     extra = ""  # the extra of twistedkv that installs the driver; empty if the standard library has it
     driver = ""  # the module that this extra installs
@@ -147,7 +194,7 @@ class Dialect(ABC):
 
     @abstractmethod
     def on_connect(self, connection: Any) -> None:
-        """Set up a new driver connection and lock the database.
+        """Set up a new driver connection, and lock the database until the connection ends. A commit follows.
 
         Raises:
             BackendError: another process has locked the database.
@@ -156,9 +203,22 @@ class Dialect(ABC):
     @contextmanager
     def transaction(self, connection: Connection) -> Iterator[None]:
         """Run the block in a transaction and commit. After an error, the caller must roll back."""
-        connection.exec_driver_sql("BEGIN")
+        self.end_call(connection)  # so that the block sees all commits up to now
+        _begin(connection)
         yield
         connection.commit()
+
+    def end_call(self, connection: Connection) -> None:
+        """End the transaction that statements outside :meth:`transaction` have begun, before the connection is idle.
+
+        Otherwise it would keep its locks, and the database could not remove the old versions of rows.
+        """
+        connection.commit()
+
+    def maintenance(self, connection: Connection) -> AbstractContextManager[None]:
+        """Surrounds :meth:`defragment` and :meth:`erase`, whose statements many databases reject in a transaction."""
+        self.end_call(connection)
+        return _autocommit(connection) if "AUTOCOMMIT" in _isolation_levels(connection) else nullcontext()
 
     def interrupt(self) -> None:
         """Stop waiting for a lock. May be called on any thread."""
@@ -173,8 +233,13 @@ class Dialect(ABC):
         return self.engine_with(lambda connection: None)
 
     def begin_reading(self, connection: Connection, tables: Sequence[str]) -> None:
-        """Begin a transaction that sees ``tables`` as they are now until its end."""
-        connection.exec_driver_sql("BEGIN")
+        """Begin a transaction that sees ``tables`` as they are at its first query, until the connection is closed."""
+        self.end_call(connection)  # the level cannot change within a transaction
+        offered = _isolation_levels(connection)
+        levels = [level for level in READING_LEVELS if level in offered]
+        if levels:
+            connection.execution_options(isolation_level=levels[0])
+        _begin(connection)
 
     def damage(self, connection: Connection, tables: Sequence[str]) -> list[str]:
         """Check the integrity of the files, and the column types in ``tables``. Returns one line per problem."""
@@ -189,7 +254,7 @@ class Dialect(ABC):
         return None
 
     def rows(self, connection: Connection, query: Query, parameters: Mapping[str, object]) -> list[tuple[Any, ...]]:
-        """Run a query and return the driver's rows. Core's rows would cost twice as much."""
+        """Run a query and return its rows as tuples."""
         with self.streamed(connection, query, parameters) as rows:
             return [row for row in rows]  # noqa: C416  list() would keep the interpreter lock
 
@@ -199,10 +264,7 @@ class Dialect(ABC):
     ) -> Iterator[Iterable[tuple[Any, ...]]]:
         """Like :meth:`rows`, but a row is only converted when the block takes it."""
         with connection.execute(query, parameters) as result:
-            try:
-                yield result.cursor  # type: ignore[misc]
-            except connection.dialect.loaded_dbapi.Error as error:  # SQLAlchemy does not see it
-                raise DBAPIError(None, None, error) from error
+            yield map(tuple, result)
 
     def visit_rows(self, connection: Connection, first: int, last: int, visit: Callable[..., bool]) -> bool:
         """Call ``visit`` with all columns of the rows from ``first`` to ``last`` in order, until it returns true.
@@ -281,7 +343,11 @@ class Dialect(ABC):
 
     def is_outage(self, error: Exception) -> bool:
         """Whether the call that raised this error may succeed later, without a change to the member."""
-        return self.is_remote and isinstance(error, OperationalError)
+        if not self.is_remote or not isinstance(error, DBAPIError):
+            return False
+        # Drivers disagree on the class of an error while connecting, such as "the server is starting up".
+        is_about_connection = error.connection_invalidated or error.statement is None
+        return is_about_connection or isinstance(error, OperationalError | InterfaceError)
 
     def is_damage(self, cause: BaseException | None) -> bool:
         """Whether this error of the driver says that the stored data is damaged, or that a table is gone."""
@@ -321,7 +387,55 @@ class Dialect(ABC):
         return reason
 
 
-class SeekingDialect(Dialect):
+class DirectDialect(Dialect):
+    """A database whose driver is used directly where SQLAlchemy would cost time. The built-in dialects do that.
+
+    Connections are in autocommit mode, so a read needs no round trips to begin and end a transaction. Rows go to the
+    driver and come from it without conversion, which halves their cost. The driver must:
+
+    - send COMMIT and ROLLBACK after an explicit BEGIN, even in autocommit mode (psycopg2 does not);
+    - accept and return ``bytes``, ``int`` and ``bool``, and have a cursor that yields tuples;
+    - raise ``OperationalError`` for an outage, unless :meth:`is_outage` is overridden.
+    """
+
+    paramstyle: str  # of the driver: "qmark" or "format". Both are positional, so rows can be passed as tuples.
+
+    def engine_options(self) -> dict[str, Any]:
+        return {"isolation_level": "AUTOCOMMIT", "paramstyle": self.paramstyle}
+
+    def _end_setup(self, connection: Any) -> None:
+        pass
+
+    @contextmanager
+    def transaction(self, connection: Connection) -> Iterator[None]:
+        connection.exec_driver_sql("BEGIN")
+        yield
+        connection.commit()
+
+    def end_call(self, connection: Connection) -> None:
+        pass
+
+    def maintenance(self, connection: Connection) -> AbstractContextManager[None]:
+        return nullcontext()
+
+    def begin_reading(self, connection: Connection, tables: Sequence[str]) -> None:
+        connection.exec_driver_sql("BEGIN")
+
+    @contextmanager
+    def streamed(
+        self, connection: Connection, query: Query, parameters: Mapping[str, object]
+    ) -> Iterator[Iterable[tuple[Any, ...]]]:
+        with connection.execute(query, parameters) as result:
+            try:
+                yield result.cursor  # type: ignore[misc]
+            except connection.dialect.loaded_dbapi.Error as error:  # SQLAlchemy does not see it
+                raise DBAPIError(None, None, error) from error
+
+    def is_outage(self, error: Exception) -> bool:
+        return self.is_remote and isinstance(error, OperationalError)
+
+
+class SeekingDialect(DirectDialect):
     """A database that can seek in an index with a value from an outer row, and join many rows into one.
 
     It gets queries that need fewer round trips than the portable ones in ``queries/plain.py``. Its ``key_revisions``

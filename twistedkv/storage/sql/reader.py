@@ -6,7 +6,7 @@ from itertools import starmap
 from operator import ne
 from typing import NamedTuple
 
-from sqlalchemy import Connection, column, exists, func, inspect, not_, or_, select, table
+from sqlalchemy import Connection, LargeBinary, column, exists, func, inspect, not_, or_, select, table
 
 from twistedkv.storage.backend import BackendError, Bucket, RevisionRow, RevisionTime
 from twistedkv.storage.keyring import Keyring
@@ -94,7 +94,8 @@ class SQLReader:
         name = self._table_of(bucket)
         if name not in self._tables:  # schema 1 had no v2 store
             return {}
-        rows = self._dialect.rows(self._connection, select(table(name, column("key"), column("value"))), {})
+        stored = table(name, column("key", LargeBinary), column("value", LargeBinary))
+        rows = self._dialect.rows(self._connection, select(stored), {})
         found = dict(starmap(restore, rows))
         if bucket is Bucket.META:
             found.pop(MARK, None)

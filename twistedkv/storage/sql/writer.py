@@ -1,24 +1,26 @@
 """Turns a batch into statements: its rows, its records with their checksums, and its times.
 
-The statements bypass SQLAlchemy's handling of parameters, and write many rows at once.
+Each statement writes many rows at once. For a :class:`~twistedkv.storage.sql.dialect.DirectDialect`, it also bypasses
+SQLAlchemy's handling of parameters.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
-from itertools import chain
+from functools import cache
+from itertools import chain, cycle
 from operator import itemgetter
 from typing import Any, Final, NamedTuple
 
-from sqlalchemy import Connection, LargeBinary, Table, bindparam, delete, insert
+from sqlalchemy import Connection, Delete, Executable, LargeBinary, Table, bindparam, delete, insert, text
 
 from twistedkv.slices import in_slices
 from twistedkv.storage.backend import Batch, Bucket, RevisionRow
 from twistedkv.storage.checksums import record_checksum, with_checksums
 from twistedkv.storage.columns import FIELDS
 from twistedkv.storage.sql.checks.records import read_sums, sum_of, sums_record
-from twistedkv.storage.sql.dialect import Dialect
+from twistedkv.storage.sql.dialect import Dialect, DirectDialect
 from twistedkv.storage.sql.longkeys import shorten
 from twistedkv.storage.sql.schema import buckets, revision_times, revisions
 
@@ -48,7 +50,8 @@ class BatchWriter:
 
     def __init__(self, dialect: Dialect) -> None:
         self._dialect = dialect
-        self._texts: dict[_Statement, str] = {}
+        self._texts: dict[_Statement, str] = {}  # for the driver
+        self._portable: dict[_Statement, Executable] = {}
 
     def write(self, connection: Connection, batch: Batch) -> None:
         """Write the rows, records and times of ``batch``, but no entries of ``key_revisions``."""
@@ -107,23 +110,62 @@ class BatchWriter:
                 self._run(connection, statement, tuple(chain.from_iterable(group)))
 
     def _run(self, connection: Connection, statement: _Statement, parameters: tuple[object, ...]) -> None:
+        if not isinstance(self._dialect, DirectDialect):
+            self._run_portably(connection, statement, parameters)
+            return
         if statement not in self._texts:
             self._texts[statement] = self._compile(connection, statement)
         connection.exec_driver_sql(self._texts[statement], parameters)
 
+    def _run_portably(self, connection: Connection, statement: _Statement, parameters: tuple[object, ...]) -> None:
+        width = len(parameters)
+        if not statement.deletes and not connection.dialect.supports_multivalues_insert:
+            width //= statement.rows
+            statement = statement._replace(rows=1)
+        if statement not in self._portable:
+            self._portable[statement] = self._build(connection, statement)
+        named = [dict(zip(_names(width), some, strict=True)) for some in in_slices(parameters, width)]
+        connection.execute(self._portable[statement], named)
+
+    def _build(self, connection: Connection, statement: _Statement) -> Executable:
+        """The statement with the parameters :func:`_names`, for which SQLAlchemy chooses placeholders and types."""
+        table = statement.table
+        if statement.deletes:
+            return _delete_of(statement)
+        # As a text, because SQLAlchemy would compile an insert() of many rows again for each execution.
+        names = _names(statement.rows * len(table.c))
+        rows = ", ".join(f"(:{', :'.join(row)})" for row in in_slices(names, len(table.c)))
+        preparer = connection.dialect.identifier_preparer
+        columns = ", ".join(map(preparer.format_column, table.c))
+        inserting = text(f"INSERT INTO {preparer.format_table(table)} ({columns}) VALUES {rows}{self._ending(table)}")
+        return inserting.bindparams(*(bindparam(name, type_=each.type) for name, each in zip(names, cycle(table.c))))
+
     def _compile(self, connection: Connection, statement: _Statement) -> str:
         table = statement.table
         if statement.deletes:
-            keys = [bindparam(f"key_{number}", type_=LargeBinary) for number in range(statement.rows)]
-            return str(delete(table).where(table.c.key.in_(keys)).compile(connection))
+            return str(_delete_of(statement).compile(connection))
         # The text for one row is repeated, because SQLAlchemy would take 15 ms to compile the largest statement.
         one_row = str(insert(table).values([dict.fromkeys(table.c.keys())]).compile(connection))
         start, _, placeholders = one_row.partition(" VALUES ")
-        text = f"{start} VALUES {', '.join([placeholders] * statement.rows)}"
+        return f"{start} VALUES {', '.join([placeholders] * statement.rows)}{self._ending(table)}"
+
+    def _ending(self, table: Table) -> str:
+        """What follows the values of an INSERT."""
         if table in (revisions, revision_times):  # their rows are never replaced
-            return text
+            return ""
         replaced = [column.name for column in table.c if column.name != "key"]
-        return f"{text} {self._dialect.or_replace(replaced)}"
+        return f" {self._dialect.or_replace(replaced)}"
+
+
+@cache
+def _names(count: int) -> tuple[str, ...]:
+    """The names of a statement's parameters."""
+    return tuple(f"p{number}" for number in range(count))
+
+
+def _delete_of(statement: _Statement) -> Delete:
+    keys = [bindparam(name, type_=LargeBinary) for name in _names(statement.rows)]
+    return delete(statement.table).where(statement.table.c.key.in_(keys))
 
 
 def _record_rows(bucket: Bucket, pairs: Sequence[tuple[bytes, bytes]]) -> list[tuple[Any, ...]]:

@@ -24,6 +24,7 @@ from sqlalchemy import (
     case,
     delete,
     func,
+    literal,
     or_,
     select,
 )
@@ -46,6 +47,7 @@ TERMS = (1, 8, 64)  # per statement; see _Repeated
 
 _row, _entry, _time = revisions.c, key_revisions.c, revision_times.c
 _first, _last, _limit = (bindparam(name, type_=BigInteger) for name in ("first", "last", "limit"))
+_no_limit = literal(NO_LIMIT, BigInteger)  # some drivers would cast a plain number to 32 bits
 _wanted: ColumnElement[Any] = bindparam("wanted", expanding=True)
 _size = func.length(_row.key) + func.length(_row.value)
 _is_tombstone = and_(_row.tombstone, _row.version == constant(0))  # so that one damaged field does not drop a row
@@ -137,7 +139,7 @@ class PlainKeyPages:
             later = select(_entry.key).where(*within).order_by(_entry.key).limit(1).offset(_limit)
             groups = select(_entry.key, func.max(_entry.revision).label("revision"))
             # The limit keeps the database from running the subquery again for each entry.
-            found = groups.where(*within, _entry.revision <= _last).group_by(_entry.key).limit(NO_LIMIT).subquery()
+            found = groups.where(*within, _entry.revision <= _last).group_by(_entry.key).limit(_no_limit).subquery()
             live = entries.join(found, and_(_entry.key == found.c.key, _entry.revision == found.c.revision))
             live = live.where(*within)
             self._queries[is_endless] = _RangeQueries(later, live, live.with_only_columns(func.count()))

@@ -7,7 +7,6 @@ from collections.abc import Sequence
 from sqlalchemy import (
     BigInteger,
     Connection,
-    Integer,
     ScalarSelect,
     Select,
     bindparam,
@@ -36,7 +35,7 @@ class RevisionTimes:
         self._last = select(revision_times).order_by(_first.desc()).limit(1)
         first, last = bindparam("first", type_=BigInteger), bindparam("last", type_=BigInteger)
         in_range = select(revision_times).where(_first >= first, _first <= last).order_by(_first)
-        self._scan = in_range.limit(bindparam("limit", type_=Integer))
+        self._scan = in_range.limit(bindparam("limit", type_=BigInteger))
         self._seconds = select(_number, _second_of_revision())
         self._first_after = select(_number, _first_revision_after())
 
