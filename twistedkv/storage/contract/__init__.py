@@ -21,6 +21,7 @@ from twistedkv.storage.contract.ranges import RangeContract
 from twistedkv.storage.contract.records import RecordContract
 from twistedkv.storage.contract.replace import ReplaceContract
 from twistedkv.storage.contract.rows import RowContract
+from twistedkv.storage.contract.sql import SQLContract
 from twistedkv.storage.contract.times import TimesContract
 
 __all__ = ["EVERYTHING", "FROM_KEY", "BackendContract", "put", "tombstone"]
@@ -36,5 +37,6 @@ class BackendContract(
     TimesContract,
     PagesContract,
     CostContract,
+    SQLContract,
 ):
     """Tests everything that :mod:`twistedkv.storage.backend` promises. Each test starts with an empty database."""

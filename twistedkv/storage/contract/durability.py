@@ -2,12 +2,18 @@
 
 from __future__ import annotations
 
+from concurrent.futures import Future, wait
+from threading import Thread
+
 from twistedkv.storage.backend import FROM_KEY, Backend, BackendError, Batch, Bucket
 from twistedkv.storage.contract.case import EVERYTHING, BackendCase, put
+from twistedkv.storage.sql.backend import SQLBackend
 
 
 class DurabilityContract(BackendCase):
     """Tests that a batch is written completely or not at all, and that written data stays."""
+
+    longest_refusal_s = 120.0  # an open() that takes longer waits for the lock without a limit
 
     def test_refused_batch_leaves_nothing(self) -> None:
         """A batch that fails halfway changes neither rows nor records, and the next valid one is accepted."""
@@ -43,15 +49,34 @@ class DurabilityContract(BackendCase):
     def test_second_open_is_refused(self) -> None:
         """A second owner is rejected with a one-line error. The first keeps working and releases the lock on close."""
         self.needs_durability()
-        second = self.make_rival()
+        self.write(put(1, b"key"))  # a lock must outlast both a commit and a rollback
+        self.assert_error(BackendError, "write() has to refuse a revision that exists", self.write, put(1, b"again"))
         promise = "open() has to raise BackendError while another backend has the data open"
-        message = self.assert_error(BackendError, promise, second.open)
-        self.assert_result(len(message.splitlines()), 1, "the message of BackendError has to be one line")
-        self.assert_closes(second, "close() has to do nothing after open() has raised BackendError")
-        self.write(put(1, b"key"))
+        if isinstance(self.backend, SQLBackend):
+            promise += ", so on_connect() has to take a lock that lasts as long as the connection"
+        # In a thread, so that a backend that waits for ever fails the test and does not hang it.
+        outcome: Future[None] = Future()
+        Thread(target=self._open_rival, args=(promise, outcome), daemon=True).start()
+        wait([outcome], self.longest_refusal_s)
+        self.assert_promise(outcome.done(), promise, f"it still waits after {self.longest_refusal_s:g} s")
+        outcome.result()
+        self.write(put(2, b"key"))
         self.reopen()
         promise = "a backend has to keep working after another one was refused the same data"
-        self.assert_result(self.backend.scan(0, EVERYTHING, 10), [put(1, b"key")], promise)
+        self.assert_result(self.backend.scan(0, EVERYTHING, 10), [put(1, b"key"), put(2, b"key")], promise)
+
+    def _open_rival(self, promise: str, outcome: Future[None]) -> None:
+        try:
+            second = self.make_rival()
+            try:
+                message = self.assert_error(BackendError, promise, second.open)
+            finally:
+                self.assert_closes(second, "close() has to do nothing after open() has raised BackendError")
+            self.assert_result(len(message.splitlines()), 1, "the message of BackendError has to be one line")
+        except BaseException as error:
+            outcome.set_exception(error)
+        else:
+            outcome.set_result(None)
 
     def test_closing_twice(self) -> None:
         """A backend can be closed twice."""

@@ -14,9 +14,10 @@ import shlex
 import sys
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
+from contextlib import AbstractContextManager, closing, contextmanager, nullcontext, suppress
 from itertools import chain
 from threading import Event
+from time import monotonic
 from typing import Any, TypeAlias
 
 from sqlalchemy import (
@@ -29,10 +30,13 @@ from sqlalchemy import (
     NullPool,
     Select,
     Table,
+    TableClause,
     and_,
     create_engine,
     delete,
     event,
+    false,
+    inspect,
     literal_column,
     select,
 )
@@ -43,6 +47,7 @@ from twistedkv.storage.backend import (
     BackendError,
     DamagedError,
     DatabaseFiles,
+    DatabaseInUseError,
     DatabaseUnavailableError,
     RevisionRow,
     Size,
@@ -57,6 +62,7 @@ Query: TypeAlias = "Select[*tuple[Any, ...]]"
 
 NO_LIMIT = 1 << 62  # of rows or bytes; no database reaches it
 IN_USE = "another member uses this database; each member needs its own"
+ATTEMPT_INTERVAL_S = 0.1  # of wait_for_lock()
 # For a consistent read, best first. SERIALIZABLE is last because some databases implement it by blocking writers.
 READING_LEVELS = ("SNAPSHOT", "REPEATABLE READ", "SERIALIZABLE")
 
@@ -70,6 +76,26 @@ def disconnect(connection: Connection) -> None:
 def constant(number: int) -> ColumnElement[int]:
     """A number in the text of a statement, where the planner sees it, and where it costs nothing at each execution."""
     return literal_column(str(number), Integer)
+
+
+def _close_quietly(engine: Engine) -> None:
+    """Ignore errors while closing a lost connection. Some drivers raise them, and SQLAlchemy prints a traceback."""
+    dialect: Any = engine.dialect
+    close = dialect.do_close
+
+    def close_quietly(driver: Any) -> None:
+        with suppress(dialect.loaded_dbapi.Error, OSError):
+            close(driver)
+
+    dialect.do_close = close_quietly
+
+
+def _ask(driver: Any, query: str) -> object:
+    """The only value that a query returns on a connection of the driver."""
+    with closing(driver.cursor()) as cursor:
+        cursor.execute(query)
+        ((answer,),) = cursor.fetchall()
+    return answer
 
 
 def _begin(connection: Connection) -> None:
@@ -160,7 +186,8 @@ class Dialect(ABC):
                 on_connect(connection)
                 self._end_setup(connection)
             except BaseException:
-                connection.close()  # otherwise it would keep its locks as long as the exception is referenced
+                # Otherwise it would keep its locks as long as the exception is referenced.
+                engine.dialect.do_close(connection)
                 raise
 
         engine = create_engine(
@@ -171,6 +198,7 @@ class Dialect(ABC):
             execution_options={"display_url": self.display_url, "twistedkv": self},  # see schema.dialect_of()
             **self.engine_options(),
         )
+        _close_quietly(engine)
         event.listen(engine, "do_connect", self._add_password)
         event.listen(engine, "connect", connected)
         return engine
@@ -187,6 +215,7 @@ class Dialect(ABC):
     driver = ""  # the module that this extra installs
     has_transactional_ddl = True  # if not, a start completes the tables that an interrupted one has left
     is_remote = False  # whether a server has the database, which may lose what was written while the member runs
+    lock_wait_s = 5.0  # see wait_for_lock()
     max_key_bytes = 1 << 30  # of a record; longer ones cannot be in an index
     head_bytes: int | None = None  # how much of a key the index of key_revisions has; None for all of it
     views: Expressions | None = Expressions()  # None for a database without views
@@ -199,6 +228,19 @@ class Dialect(ABC):
         Raises:
             BackendError: another process has locked the database.
         """
+
+    def wait_for_lock(self, connection: Any, query: str) -> None:
+        """For :meth:`on_connect`: repeat a query that tries to lock the database, until it returns true.
+
+        One attempt is not enough, because a server takes a moment to notice that the previous session has ended.
+
+        Raises:
+            DatabaseInUseError: :attr:`lock_wait_s` is over, or :meth:`interrupt` was called.
+        """
+        end_s = monotonic() + self.lock_wait_s
+        while not _ask(connection, query):
+            if monotonic() >= end_s or self._interrupted.wait(ATTEMPT_INTERVAL_S):
+                raise DatabaseInUseError(f"{self.display_url}: {IN_USE}")
 
     @contextmanager
     def transaction(self, connection: Connection) -> Iterator[None]:
@@ -277,6 +319,12 @@ class Dialect(ABC):
         """The type to create a column with. Bytes must have room for several MiB, and must be compared bytewise."""
         return column.type
 
+    def column_names(self, connection: Connection, name: str) -> set[str]:
+        """The columns of a table or view that exists."""
+        # Not by reflection, which is incomplete in many of SQLAlchemy's external dialects.
+        with connection.execute(select(literal_column("*")).select_from(TableClause(name)).where(false())) as result:
+            return set(result.keys())
+
     def adapt(self, table: Table) -> None:  # noqa: B027
         """Change the options or indexes of a table that is about to be created. It is a copy."""
 
@@ -330,7 +378,7 @@ class Dialect(ABC):
 
     def size(self, connection: Connection) -> Size:
         """See :meth:`~twistedkv.storage.backend.Backend.size`."""
-        total = self.stored_bytes(connection)
+        total = int(self.stored_bytes(connection))  # some drivers return a sum as a Decimal
         return Size(total, total)
 
     def defragment(self, connection: Connection) -> bool:
@@ -430,6 +478,10 @@ class DirectDialect(Dialect):
                 yield result.cursor  # type: ignore[misc]
             except connection.dialect.loaded_dbapi.Error as error:  # SQLAlchemy does not see it
                 raise DBAPIError(None, None, error) from error
+
+    def column_names(self, connection: Connection, name: str) -> set[str]:
+        # Unlike a query, this also works for a table that is locked, or that this user may not read.
+        return {column["name"] for column in inspect(connection).get_columns(name)}
 
     def is_outage(self, error: Exception) -> bool:
         return self.is_remote and isinstance(error, OperationalError)

@@ -87,7 +87,7 @@ class SQLReader:
 
     def stored_bytes(self) -> int:
         """The size of the tables and indexes."""
-        return self._dialect.stored_bytes(self._connection)
+        return int(self._dialect.stored_bytes(self._connection))
 
     def records(self, bucket: Bucket) -> dict[bytes, bytes]:
         """All records of one bucket."""

@@ -42,6 +42,7 @@ from sqlalchemy import (
 )
 from sqlalchemy.ext.compiler import compiles
 from sqlalchemy.schema import CreateColumn
+from sqlalchemy.sql.compiler import SQLCompiler
 from sqlalchemy.sql.functions import FunctionElement
 from twisted.logger import Logger
 
@@ -61,6 +62,19 @@ MIGRATED_ROWS = 1_000_000  # per statement and line in the log; takes a few seco
 MIGRATED_RECORDS = 500  # per query
 
 _log = Logger()
+
+
+class ByteLength(FunctionElement[int]):
+    """The number of bytes in a binary value. A plugin may compile it to another function than the standard's."""
+
+    type = Integer()
+    inherit_cache = True
+
+
+@compiles(ByteLength)
+def _byte_length(element: ByteLength, compiler: SQLCompiler, **options: Any) -> str:
+    name = "length" if compiler.dialect.name == "sqlite" else "octet_length"  # SQLite has the latter since 3.43
+    return f"{name}({compiler.process(element.clauses, **options)})"
 
 
 metadata = MetaData()
@@ -99,7 +113,7 @@ _FIRST_COLUMNS = {key_revisions.name: ("key", "revision"), revisions.name: Revis
 
 # The entry of key_revisions for each row. The column tombstone is stored after the value, so reading it may
 # visit all pages of a large value.
-_length = func.length(revisions.c.value)
+_length = ByteLength(revisions.c.value)
 entries_of_rows = select(
     *revisions.c["key", "revision", "create_revision", "version", "lease"],
     case((_length > 0, _length), (revisions.c.tombstone, DELETED), else_=0),
@@ -283,7 +297,7 @@ def _add_checksums(connection: Connection) -> None:
 
 def _add_columns(connection: Connection, table: Table) -> None:
     """Add the columns that ``table`` does not have yet."""
-    existing = {column["name"] for column in inspect(connection).get_columns(table.name)}
+    existing = dialect_of(connection).column_names(connection, table.name)
     for column in _adapted(connection, table).c:
         if column.name not in existing:
             definition = CreateColumn(column).compile(connection)
@@ -391,7 +405,7 @@ def columns_of(table: Table) -> Iterable[str]:
 
 
 def has_columns(connection: Connection, name: str, columns: Iterable[str]) -> bool:
-    return set(columns) <= {column["name"] for column in inspect(connection).get_columns(name)}
+    return set(columns) <= dialect_of(connection).column_names(connection, name)
 
 
 def _name_in_use(connection: Connection, name: str) -> BackendError:

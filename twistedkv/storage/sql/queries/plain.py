@@ -38,7 +38,15 @@ from twistedkv.storage.sql.dialect import NO_LIMIT, Dialect, Query, constant
 from twistedkv.storage.sql.queries import compaction
 from twistedkv.storage.sql.queries.pages import PART_ENTRIES, SAMPLE_ENTRIES, after_prefix
 from twistedkv.storage.sql.queries.times import RevisionTimes
-from twistedkv.storage.sql.schema import DELETED, VERSION, key_revisions, revision_times, revisions, row_columns
+from twistedkv.storage.sql.schema import (
+    DELETED,
+    VERSION,
+    ByteLength,
+    key_revisions,
+    revision_times,
+    revisions,
+    row_columns,
+)
 
 ROWS_PER_SELECT = 500
 FIRST_ROWS = 64  # of a page, which a few large ones may fill
@@ -49,7 +57,7 @@ _row, _entry, _time = revisions.c, key_revisions.c, revision_times.c
 _first, _last, _limit = (bindparam(name, type_=BigInteger) for name in ("first", "last", "limit"))
 _no_limit = literal(NO_LIMIT, BigInteger)  # some drivers would cast a plain number to 32 bits
 _wanted: ColumnElement[Any] = bindparam("wanted", expanding=True)
-_size = func.length(_row.key) + func.length(_row.value)
+_size = ByteLength(_row.key) + ByteLength(_row.value)
 _is_tombstone = and_(_row.tombstone, _row.version == constant(0))  # so that one damaged field does not drop a row
 _revision_of, _key_of = itemgetter(0), itemgetter(1)  # all rows of the driver begin with these columns
 
@@ -71,8 +79,9 @@ class _Repeated:
             values = {
                 f"{name}_{n}": some[n % len(some)][at] for n in range(count) for at, name in enumerate(self._names)
             }
-            result = connection.execute(self._statement(count), values)
-            answers += result.one()[: len(some)] if result.returns_rows else [result.rowcount]
+            statement = self._statement(count)
+            with connection.execute(statement, values) as result:
+                answers += result.one()[: len(some)] if statement.is_select else [result.rowcount]
         return answers
 
 
@@ -80,14 +89,15 @@ def _scalar(value: ColumnElement[Any], *conditions: ColumnElement[bool]) -> Colu
     return select(value).where(*conditions).scalar_subquery()
 
 
+def _in_span(key: ColumnElement[bytes], after: ColumnElement[int], last: ColumnElement[int]) -> ColumnElement[bool]:
+    return and_(_entry.key == key, _entry.revision > after, _entry.revision <= last)
+
+
 _newest = _Repeated(
     "k last", lambda k, last: _scalar(func.max(_entry.revision), _entry.key == k, _entry.revision <= last)
 )
-_unindex = _Repeated(
-    "k after last",
-    lambda key, after, last: and_(_entry.key == key, _entry.revision > after, _entry.revision <= last),
-    lambda *terms: delete(key_revisions).where(or_(*terms)),
-)
+_unindex = _Repeated("k after last", _in_span, lambda *terms: delete(key_revisions).where(or_(*terms)))
+_count_entries = _Repeated("k after last", lambda *span: _scalar(func.count(), _in_span(*span)))
 _next_row = _Repeated("first", lambda first: _scalar(func.min(_row.revision), _row.revision >= first))
 _time_before = _Repeated("last", lambda last: _scalar(func.max(_time.revision), _time.revision <= last))
 _time_after = _Repeated("after", lambda after: _scalar(func.min(_time.revision), _time.revision > after))
@@ -299,6 +309,15 @@ def _kept(connection: Connection, keys_of: Query, heads: Sequence[tuple[Any, ...
     return {revision for key, revision in puts.items() if key not in replacing}
 
 
+def _delete_entries(connection: Connection, spans: Sequence[tuple[object, ...]]) -> int:
+    """Delete the entries in these spans (key, after, last). Returns how many there were."""
+    if connection.dialect.supports_sane_rowcount:
+        return sum(_unindex.run(connection, spans))
+    count: int = sum(_count_entries.run(connection, spans))
+    _unindex.run(connection, spans)
+    return count
+
+
 class PlainCompaction:
     """Looks up each key of a step once, and deletes by primary key."""
 
@@ -326,7 +345,7 @@ class PlainCompaction:
         dropped = {revision: key for revision, key, *_ in heads if revision not in kept}
         last_dropped = {key: revision for revision, key in dropped.items()}
         spans = [(key, after, revision) for key, revision in last_dropped.items()]
-        if sum(_unindex.run(connection, spans)) != len(dropped):
+        if _delete_entries(connection, spans) != len(dropped):
             raise DamagedError(compaction.MISMATCH)
         for some in in_slices(list(dropped), ROWS_PER_SELECT):
             connection.execute(self._drop, {"wanted": some})
@@ -338,7 +357,7 @@ class PlainPreviousRows:
 
     def __init__(self, dialect: Dialect) -> None:
         self._keys = _keys_of(dialect)
-        self._puts = select(_row.revision, func.length(_row.value)).where(_row.revision.in_(_wanted), ~_row.tombstone)
+        self._puts = select(_row.revision, ByteLength(_row.value)).where(_row.revision.in_(_wanted), ~_row.tombstone)
 
     def find(self, connection: Connection, wanted: Sequence[int]) -> dict[int, PreviousRow]:
         later = _among(connection, self._keys, wanted)
