@@ -322,7 +322,8 @@ class Dialect(ABC):
     def column_names(self, connection: Connection, name: str) -> set[str]:
         """The columns of a table or view that exists."""
         # Not by reflection, which is incomplete in many of SQLAlchemy's external dialects.
-        with connection.execute(select(literal_column("*")).select_from(TableClause(name)).where(false())) as result:
+        no_rows: Query = select(literal_column("*")).select_from(TableClause(name)).where(false())
+        with connection.execute(no_rows) as result:
             return set(result.keys())
 
     def adapt(self, table: Table) -> None:  # noqa: B027
