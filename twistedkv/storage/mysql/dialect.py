@@ -164,7 +164,7 @@ class MySQL(Dialect):
                 break
             session = Session(location, *server, client_flag)
             try:
-                session.start()
+                session.start(self.fresh_password)
                 self._configure(session, writes)
             except BaseException as error:
                 session.close()

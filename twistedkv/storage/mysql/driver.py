@@ -1,10 +1,13 @@
-"""A connection of PyMySQL that verifies TLS, notices a lost server, and can be ended from another thread."""
+"""A connection of PyMySQL that verifies TLS, notices a lost or frozen server, and can be ended from another thread."""
 
 from __future__ import annotations
 
 import socket
 import ssl
-from contextlib import suppress
+from collections.abc import Callable
+from contextlib import closing, suppress
+from dataclasses import replace
+from functools import partial
 from threading import Lock
 from typing import Any
 
@@ -12,11 +15,20 @@ from pymysql import Error as Error
 from pymysql import OperationalError as OperationalError
 from pymysql.connections import Connection
 
-from twistedkv.storage.mysql.url import MySQLURL
+from twistedkv.storage.mysql.advice import is_galera, number_of
+from twistedkv.storage.mysql.url import MySQLURL, Server
+from twistedkv.storage.sql import liveness
+from twistedkv.storage.sql.liveness import Finding, Watch, traffic_of
 
 CONNECT_S = 3  # for each server in the URL
 # Detect a dead connection after about 10 s.
 _KEEPALIVE = {socket.TCP_KEEPIDLE: 4, socket.TCP_KEEPINTVL: 2, socket.TCP_KEEPCNT: 3, socket.TCP_USER_TIMEOUT: 10_000}
+_SERVER_LOST = 2013
+_NO_ANSWER = (2003, 2006, _SERVER_LOST)  # the driver's own errors; with any other, the server has answered
+_NOT_READY = 1047  # a Galera node without a quorum
+_PRIMARY = ("wsrep_cluster_status", "Primary")
+_IDENTITY = "SELECT CONNECTION_ID(), CONCAT_WS(' ', @@hostname, @@port, @@server_id)"
+_COMMAND = "SELECT command FROM information_schema.processlist WHERE id = %s"  # users see their own sessions
 
 
 class Session(Connection):
@@ -28,7 +40,14 @@ class Session(Connection):
     def __init__(self, url: MySQLURL, host: str, port: int, client_flag: int = 0) -> None:
         self.settings: dict[str, str] = {}  # some of the server's variables; the dialect reads them
         self.sent_bytes = 0  # of statements other than queries
+        self.watch = Watch(partial(OperationalError, _SERVER_LOST))
         self._closing = Lock()
+        self._url = url
+        self._server = Server(host, port)
+        self._peer: Any = None  # the address, because a name may have several
+        self._family = socket.AF_UNIX
+        self._session_id = 0
+        self._server_name = ""  # as the server itself reports it
         mode = self._ssl_mode = url.tls["ssl-mode"]
         super().__init__(
             **({"host": host, "port": port} if port else {"unix_socket": host}),
@@ -40,16 +59,29 @@ class Session(Connection):
             client_flag=client_flag,
             connect_timeout=CONNECT_S,
             read_timeout=CONNECT_S,  # a frozen server accepts connections, but does not greet
+            write_timeout=CONNECT_S,  # also applies to the TLS handshake
             program_name="twistedkv",
             ssl=None if mode in ("disabled", "preferred") else _context(url.tls),
             ssl_disabled=mode == "disabled" or (mode == "preferred" and not port),
             defer_connect=True,
         )
 
-    def start(self) -> None:
-        """Connect and log in."""
+    def start(self, fresh_password: Callable[[], str | None] = lambda: None) -> None:
+        """Connect and log in. From then on, calls may take as long as the server is working on them.
+
+        Args:
+            fresh_password: see :meth:`Watch.start`.
+        """
         self.connect()
+        ((self._session_id, self._server_name),) = self.execute(_IDENTITY)
         self.limit_answers(None)
+        self._write_timeout = None
+        self._family = self._sock.family
+        try:
+            self._peer = self._sock.getpeername()
+        except OSError as error:
+            raise OperationalError(_SERVER_LOST, f"the server has closed the connection: {error.strerror}") from error
+        self.watch.start(self, self.unix_socket or str(self._server), fresh_password)
         if not self.unix_socket:
             for option, value in _KEEPALIVE.items():
                 self._sock.setsockopt(socket.IPPROTO_TCP, option, value)
@@ -79,6 +111,59 @@ class Session(Connection):
         self.sent_bytes += 0 if sql[:6] == "SELECT" else len(sql)  # executemany() passes bytes
         return super().query(sql, unbuffered)
 
+    def _write_bytes(self, data: bytes) -> None:
+        with self.watch:
+            super()._write_bytes(data)  # type: ignore[misc]
+
+    def _read_query_result(self, unbuffered: bool = False) -> Any:
+        with self.watch:  # not for each packet, which would slow down large results
+            return super()._read_query_result(unbuffered)  # type: ignore[misc]
+
+    def _read_ok_packet(self) -> Any:
+        with self.watch:  # the answer to commit() and rollback()
+            return super()._read_ok_packet()  # type: ignore[misc]
+
+    def traffic(self) -> bytes:
+        """See :class:`~twistedkv.storage.sql.liveness.Watched`, also for the next method."""
+        return traffic_of(self._sock)
+
+    def ask_server(self, password: str | None) -> Finding:
+        with socket.socket(self._family) as link:
+            link.settimeout(liveness.ANSWER_S)
+            try:
+                link.connect(self._peer)
+            except OSError:
+                return Finding.SILENT
+            return self._ask_through(link, replace(self._url, password=password or self._url.password))
+
+    def _ask_through(self, link: socket.socket, url: MySQLURL) -> Finding:
+        unanswered = Finding.SILENT
+        try:
+            with closing(Session(url, *self._server)) as other:
+                other._read_timeout = other._write_timeout = liveness.ANSWER_S
+                other._secure = bool(self.unix_socket)  # PyMySQL only notes that for a socket of its own
+                other.connect(link)
+                unanswered = Finding.HIDDEN  # a proxy may accept logins itself
+                return self._seen_from(other)
+        except Error as error:
+            if number_of(error) == _NOT_READY:
+                return Finding.NO_QUORUM
+            return unanswered if number_of(error) in _NO_ANSWER else Finding.REFUSED
+
+    def _seen_from(self, other: Session) -> Finding:
+        is_node = is_galera(self.settings)
+        if is_node:
+            other.execute("SET SESSION wsrep_sync_wait = 0")  # or flow control would hold up these queries, too
+        ((_, server_name),) = other.execute(_IDENTITY)
+        if server_name != self._server_name:  # a load balancer has chosen another server
+            return Finding.HIDDEN
+        if is_node and other.execute("SHOW STATUS LIKE 'wsrep_cluster_status'") != [_PRIMARY]:
+            return Finding.NO_QUORUM  # a commit that had begun waits until the node is back in the cluster
+        commands = other.execute(_COMMAND, self._session_id)
+        if not commands:
+            return Finding.GONE
+        return Finding.IDLE if commands == [("Sleep",)] else Finding.WORKING
+
     def abort(self) -> None:
         """Make the current and all later calls fail. May be called on any thread."""
         with self._closing, suppress(OSError, TypeError):  # it is closed already
@@ -91,6 +176,7 @@ class Session(Connection):
     def _force_close(self) -> None:
         # PyMySQL closes the socket here, also after an error. Without the lock, abort() could shut down another socket
         # that has just got the same descriptor.
+        self.watch.stop()
         with self._closing:
             super()._force_close()  # type: ignore[misc]
 

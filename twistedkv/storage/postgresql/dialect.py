@@ -194,7 +194,7 @@ class PostgreSQL(SeekingDialect):
         if not self._interrupted.is_set():
             parameters = libpq.complete(parameters)
             self._user = parameters.get("user", self._user)
-            session = libpq.connect(parameters, context)
+            session = libpq.connect(parameters, context, self.fresh_password)
             with self._sessions_lock:
                 self._sessions.add(session)  # before the first query, which a pooler may keep waiting
             imitation = None if self._interrupted.is_set() else session.imitation()
@@ -226,10 +226,12 @@ class PostgreSQL(SeekingDialect):
         connection.execute("SET synchronous_commit = local")
         had_lock = self._locked is not None
         wait_s = min(self._lock_wait_s, RECONNECT_WAIT_S) if had_lock else self._lock_wait_s
+        connection.end_abandoned(self._locked)
         if not self.begin_session(connection, ADVISORY_LOCK, wait_s):
             reason = "another session still has the lock of this member" if had_lock else IN_USE
             raise DatabaseInUseError(f"{self.display_url}: {reason}")
         self._locked, self._ends_if_silent = connection, False
+        connection.mark()
         connection.execute(_FOLLOW_INDEXES)
         connection.execute("SET work_mem = '4MB'")  # the default; with much less, a compaction takes quadratic time
         if not had_lock and (elsewhere := connection.execute(_OTHER_SCHEMA).fetchone()):

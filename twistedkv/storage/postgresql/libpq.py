@@ -6,9 +6,11 @@ This module imports psycopg, which is optional. So import it only when a connect
 from __future__ import annotations
 
 import os
+import re
 import socket
-from collections.abc import Mapping
-from contextlib import suppress
+from collections.abc import Callable, Mapping
+from contextlib import closing, suppress
+from secrets import randbits
 from selectors import EVENT_READ, DefaultSelector
 from threading import Lock
 from typing import Any, Final
@@ -18,6 +20,9 @@ from psycopg import pq
 from psycopg.abc import AdaptContext, ConnMapping
 from psycopg.conninfo import conninfo_attempts, make_conninfo
 from psycopg.errors import Diagnostic, error_from_result
+
+from twistedkv.storage.sql import liveness
+from twistedkv.storage.sql.liveness import Finding, Watch, traffic_of
 
 CANCEL_WAIT_S: Final = 2.0
 POOLER_WAIT_S: Final = 3.0  # for a session from a connection pooler
@@ -33,6 +38,17 @@ TIME_LIMITS: Final = {
 }
 _ADDRESS: Final = ("host", "hostaddr", "port")
 
+# A failed login has no SQLSTATE. libpq puts two spaces after the severity of a server's message, in all languages.
+_REFUSAL: Final = re.compile(r"\w:  |could not fork")
+_SERVER: Final = "extract(epoch FROM pg_postmaster_start_time())"  # tells the servers behind a load balancer apart
+_AS_LOGIN: Final = "SET LOCAL ROLE NONE"  # the role that a login acts as can neither see nor end the login's sessions
+_ACTIVITY: Final = (  # the server, and whether any of these sessions is working; NULL if there is none
+    f"{_AS_LOGIN}; SELECT {_SERVER}, bool_or((state LIKE 'idle%' OR wait_event_type = 'Client') IS NOT TRUE)"
+    " FROM pg_stat_activity WHERE pid <> pg_backend_pid() AND "
+)
+_OF_THIS_LOGIN: Final = "usename = session_user AND datname = current_database()"
+_FINDINGS: Final = {b"t": Finding.WORKING, b"f": Finding.IDLE, None: Finding.GONE}
+
 # The addresses at which the last attempt of this process has failed. They are tried last, because a start needs several
 # connections, and each would wait for a lost machine again.
 _failed: Final[set[tuple[object, ...]]] = set()
@@ -44,16 +60,33 @@ class DriverConnection(psycopg.Connection[Any]):
     Attributes:
         warning: the last warning that the server has sent.
         is_unreplicated: a commit has returned although a synchronous standby has not confirmed it.
+        watch: must surround each call that uses ``pgconn`` directly.
     """
 
     def __init__(self, *arguments: Any, **options: Any) -> None:
         super().__init__(*arguments, **options)
         self.warning = ""
         self.is_unreplicated = False
+        self.watch = Watch(psycopg.OperationalError)
+        self._attempt: ConnMapping = {}  # the parameters of this connection
+        self._server: bytes | None = None  # see _SERVER
+        self._process = self.info.backend_pid  # on the server; a pooler makes one up, until _identify() has asked
+        self._keeps_process = True  # a pooler in transaction mode may choose another one at any time
+        self._mark = (randbits(31), randbits(31))
         self._closing = Lock()
         # libpq closes its descriptor as soon as the connection is lost, and another file may then get the same number.
         self._duplicate = socket.socket(fileno=os.dup(self.fileno()))
         self.add_notice_handler(self._note)
+
+    def start_watch(self, attempt: ConnMapping, fresh_password: Callable[[], str | None]) -> None:
+        """From now on, calls may only take as long as the server is working on them."""
+        self._attempt = attempt
+        self.watch.start(self, f"{self.info.host}:{self.info.port}", fresh_password)
+
+    def wait(self, *arguments: Any, **options: Any) -> Any:
+        """psycopg waits for the server only here."""
+        with self.watch:
+            return super().wait(*arguments, **options)
 
     def check_replicated(self) -> None:
         """Raise OperationalError if :attr:`is_unreplicated`.
@@ -67,27 +100,88 @@ class DriverConnection(psycopg.Connection[Any]):
             )
 
     def imitation(self) -> str | None:
-        """The name of the server, if it is known to only speak PostgreSQL's protocol. Begins no transaction."""
-        result = self.pgconn.exec_(b"SELECT version()")
-        version = (result.get_value(0, 0) if result.status == pq.ExecStatus.TUPLES_OK else None) or b""
+        """The name of the server, if it is known to only speak PostgreSQL's protocol.
+
+        This is the first call in a session. It begins no transaction.
+        """
+        version = self._value_of("version()") or b""
         if b"CockroachDB" in version:
             return "CockroachDB"
-        return "YugabyteDB" if b"-YB-" in version else None
+        if b"-YB-" in version:
+            return "YugabyteDB"
+        self._identify()
+        return None
+
+    def _identify(self) -> None:
+        """Find out how :meth:`ask_server` can recognize this session. Begins no transaction."""
+        self._server = self._value_of(_SERVER)
+        self._process = int(self._value_of("pg_backend_pid()") or 0)
+        self._keeps_process = self._process == self.info.backend_pid
+
+    def _value_of(self, expression: str) -> bytes | None:
+        """None if the server cannot evaluate the expression."""
+        with self.watch:
+            result = self.pgconn.exec_(f"SELECT {expression}".encode())
+            if self.broken:
+                raise psycopg.OperationalError(self.pgconn.error_message.decode(errors="replace"))
+        return result.get_value(0, 0) if result.status == pq.ExecStatus.TUPLES_OK else None
 
     def is_shared(self, lock: int) -> bool:
         """Whether a pooler gives the server's session, which holds this advisory lock, to other connections as well."""
         if self.execute("SELECT pg_backend_pid()").fetchone() == (self.info.backend_pid,):
             return False  # no pooler
         other = psycopg.connect(self.info.dsn, password=self.info.password, autocommit=True)
+        with closing(other), suppress(TimeoutError):  # a pooler without a free session does not share this one
+            if any(_can_lock(other.pgconn, lock) for _ in range(POOLER_PROBES)):  # each may get another session
+                return True
+        self._keeps_process = True
+        return False
+
+    def mark(self) -> None:
+        """Take a lock by which :meth:`end_abandoned` finds this session. A pooler gives its process ID to others."""
+        self.execute("SELECT pg_try_advisory_lock(%s::int, %s::int)", self._mark)
+
+    def end_abandoned(self, former: DriverConnection | None) -> None:
+        """End a marked session that was given up. Behind a proxy that hangs, it would keep its locks for ever."""
+        if former is None or not former.watch.reason:
+            return
+        upper, lower = former._mark
+        with suppress(psycopg.errors.InsufficientPrivilege):
+            self.execute(
+                f"{_AS_LOGIN}; SELECT pg_terminate_backend(pid) FROM pg_locks"
+                f" WHERE locktype = 'advisory' AND (classid, objid, objsubid) = ({upper}, {lower}, 2)"
+            )
+
+    def traffic(self) -> bytes:
+        """See :class:`~twistedkv.storage.sql.liveness.Watched`, also for the next method."""
+        return traffic_of(self._duplicate)
+
+    def ask_server(self, password: str | None) -> Finding:
+        parameters = {**self._attempt, "target_session_attrs": "any"}
+        if password:
+            parameters["password"] = password
+        if parameters.get("connect_timeout") == TIME_LIMITS["connect_timeout"]:  # else the user knows better
+            parameters["connect_timeout"] = liveness.ANSWER_S
         try:
-            return any(_can_lock(other.pgconn, lock) for _ in range(POOLER_PROBES))  # each may get another session
-        except TimeoutError:
-            return False  # a pooler without a free session does not share this one
-        finally:
-            other.close()
+            other = psycopg.connect(make_conninfo("", **parameters))
+        except psycopg.Error as error:
+            return Finding.REFUSED if _REFUSAL.search(str(error)) else Finding.SILENT
+        sessions = f"pid = {self._process}" if self._keeps_process else _OF_THIS_LOGIN
+        try:
+            with closing(other):
+                result = _answer(other.pgconn, (_ACTIVITY + sessions).encode(), liveness.ANSWER_S)
+        except (TimeoutError, psycopg.OperationalError):  # a pooler accepts logins itself, even if it is full
+            return Finding.HIDDEN
+        except psycopg.Error:
+            return Finding.REFUSED
+        if self._server not in (None, result.get_value(0, 0)):
+            return Finding.HIDDEN
+        return _FINDINGS[result.get_value(0, 1)]
 
     def abort(self) -> None:
         """Make the current call and all later ones fail. Blocks. May be called on any thread."""
+        if self.watch.reason:
+            _failed.add(_address(self._attempt))
         with self._closing:  # keeps the PGconn from being freed
             # Before libpq 17, a cancellation has no time limit, and blocks all threads.
             if self.pgconn.transaction_status == pq.TransactionStatus.ACTIVE and psycopg.capabilities.has_cancel_safe():
@@ -99,6 +193,7 @@ class DriverConnection(psycopg.Connection[Any]):
 
     def close(self) -> None:
         """Disconnect, but not while :meth:`abort` uses the connection."""
+        self.watch.stop()
         with self._closing, self._duplicate:
             super().close()
 
@@ -125,8 +220,13 @@ def complete(parameters: Mapping[str, str]) -> dict[str, str]:
     return {**TIME_LIMITS, **{name: found[name] for name in wanted if name in found}, **parameters}
 
 
-def connect(parameters: ConnMapping, context: AdaptContext | None) -> DriverConnection:
+def connect(
+    parameters: ConnMapping, context: AdaptContext | None, fresh_password: Callable[[], str | None] = lambda: None
+) -> DriverConnection:
     """Connect to the first server that accepts the connection.
+
+    Args:
+        fresh_password: see :meth:`Watch.start`.
 
     Raises:
         OperationalError: no server accepts the connection. The message is one line, with the reason for each server.
@@ -146,6 +246,7 @@ def connect(parameters: ConnMapping, context: AdaptContext | None) -> DriverConn
             reasons.append(str(error).partition("\n")[0])
         else:
             _failed.discard(_address(attempt))
+            session.start_watch(attempt, fresh_password)
             return session
         _failed.add(_address(attempt))
     raise psycopg.OperationalError("; ".join(dict.fromkeys(reasons)))
@@ -161,18 +262,27 @@ def _can_lock(server: pq.abc.PGconn, lock: int) -> bool:
     Raises:
         TimeoutError: there is no answer.
     """
-    server.send_query(b"SELECT pg_try_advisory_lock(%d)" % lock)
-    locked = False
+    return _answer(server, b"SELECT pg_try_advisory_lock(%d)" % lock, POOLER_WAIT_S).get_value(0, 0) == b"t"
+
+
+def _answer(server: pq.abc.PGconn, statements: bytes, wait_s: float) -> pq.abc.PGresult:
+    """Run short statements, and return the result of the last one.
+
+    Raises:
+        TimeoutError: there is no answer.
+    """
+    server.send_query(statements)
+    results: list[pq.abc.PGresult] = []
     with DefaultSelector() as selector:  # select() fails in a process with more than 1,024 connections
         selector.register(server.socket, EVENT_READ)
         while True:
             while server.is_busy():
-                if not selector.select(POOLER_WAIT_S):
+                if not selector.select(wait_s):
                     raise TimeoutError
                 server.consume_input()
             result = server.get_result()
             if result is None:
-                return locked
-            if result.status != pq.ExecStatus.TUPLES_OK:
+                return results[-1]
+            if result.status not in (pq.ExecStatus.TUPLES_OK, pq.ExecStatus.COMMAND_OK):
                 raise error_from_result(result)
-            locked = result.get_value(0, 0) == b"t"
+            results.append(result)

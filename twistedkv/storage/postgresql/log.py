@@ -172,10 +172,11 @@ class _PreparedInsert:
         server = self._driver.pgconn
         values = [b"%d" % number, b"%d" % kind, b"%d" % last_index, payload]  # psycopg 3.2 takes no tuples
         try:
-            if not self._is_prepared:
-                self._check(server.prepare(_INSERT, b"INSERT INTO raft_log VALUES ($1, $2, $3, $4)"))
-                self._is_prepared = True
-            self._check(server.exec_prepared(_INSERT, values, _INSERT_FORMATS))
+            with self._driver.watch:
+                if not self._is_prepared:
+                    self._check(server.prepare(_INSERT, b"INSERT INTO raft_log VALUES ($1, $2, $3, $4)"))
+                    self._is_prepared = True
+                self._check(server.exec_prepared(_INSERT, values, _INSERT_FORMATS))
             self._driver.check_replicated()
         except self._psycopg.Error as error:
             if error.sqlstate == _NOT_PREPARED:  # psycopg runs DEALLOCATE ALL when it drops its own statements

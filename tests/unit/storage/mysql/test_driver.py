@@ -8,6 +8,7 @@ from contextlib import closing
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from twistedkv.storage.mysql import driver
 from twistedkv.storage.mysql.driver import OperationalError, Session
 from twistedkv.storage.mysql.url import parse
 
@@ -28,6 +29,15 @@ class LoginTests(SynchronousTestCase):
                 server.shutdown(socket.SHUT_WR)
                 self.assertRaises(OperationalError, session.connect, ours)
                 self.assertEqual(b"secret" in server.recv(1 << 16), is_sent)
+
+    def test_frozen_during_the_handshake(self) -> None:
+        """A server that greets, and then does not answer in the TLS handshake, is given up."""
+        self.patch(driver, "CONNECT_S", 0.05)
+        greeting = _GREETING.replace(struct.pack("<H", 0x8209), struct.pack("<H", 0x8A09))  # with TLS
+        ours, server = socket.socketpair()
+        with ours, server, closing(Session(parse("mysql://u@h/db?ssl-mode=required"), "h", 1)) as session:
+            server.sendall(struct.pack("<HxB", len(greeting), 0) + greeting)
+            self.assertIn("timed out", str(self.assertRaises(OperationalError, session.connect, ours)))
 
 
 class AbortTests(SynchronousTestCase):

@@ -1,0 +1,212 @@
+"""Ends calls to a database server that will not be answered, and lets those go on that the server is working on.
+
+The kernel of a frozen server or proxy keeps the TCP connection alive, so keepalives do not notice it. A fixed time
+limit would also end a statement that needs minutes. So when a call has been without traffic for a while, the server is
+asked on a second connection what the session is doing. The answer decides how much longer the call may wait.
+
+A call that was given up fails like one whose connection was lost. The server may still execute it later; see
+:mod:`twistedkv.storage.sql.commits` and :mod:`twistedkv.storage.sql.log.table` for why that does no harm.
+"""
+
+from __future__ import annotations
+
+import socket
+import weakref
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass
+from enum import Enum
+from threading import Event, Thread
+from time import monotonic
+from typing import Final, Protocol
+
+from twisted.logger import Logger
+
+from twistedkv.storage.backend import BackendError
+
+TICK_S = 1.0  # how often a session is looked at
+ASK_EVERY_S = 5.0  # while a call waits without traffic
+ANSWER_S = 5  # for each step on the second connection
+LOST_S: Final = 15.0  # this and the next three: see PATIENCE_S
+HIDDEN_S: Final = 45.0
+REFUSED_S: Final = 600.0
+WORKING_S: Final = 3600.0  # a process that froze within a statement, or whose disk hangs, seems to work for ever
+
+_MAX_STEP_S: Final = 15.0  # if a step of the watch takes longer, this process was suspended, and that does not count
+_TRAFFIC: Final = slice(120, 136)  # tcpi_bytes_acked and tcpi_bytes_received in Linux's struct tcp_info
+
+_log = Logger()
+
+
+class Finding(Enum):
+    """What a second connection shows about a session. The values are for messages."""
+
+    WORKING = "the server shows the statement as running; check its disk, its replicas, and the session's process"
+    IDLE = "the server is not working on the statement, so the session's process or a proxy hangs"
+    GONE = "the server does not have the session any more, so a proxy hangs"
+    SILENT = "the server does not answer on a new connection either, so it or a proxy hangs"
+    NO_QUORUM = "the server has lost the quorum of its cluster"
+    HIDDEN = "a new connection does not get through to the same server; if a pooler is full, raise its limit"
+    REFUSED = "the server refuses a second connection, which would show whether it is working; see its log"
+
+
+# How long a call may wait since the last sign that the server is working on it.
+PATIENCE_S: Final = {
+    Finding.WORKING: WORKING_S,
+    Finding.IDLE: LOST_S,
+    Finding.GONE: LOST_S,
+    Finding.SILENT: LOST_S,
+    Finding.NO_QUORUM: LOST_S,
+    Finding.HIDDEN: HIDDEN_S,
+    Finding.REFUSED: REFUSED_S,
+}
+
+
+class Watched(Protocol):
+    """A driver's connection. Its methods are called on the thread of its :class:`Watch`."""
+
+    def traffic(self) -> bytes:
+        """See :func:`traffic_of`."""
+
+    def ask_server(self, password: str | None) -> Finding:
+        """Look at this session from a new one to the same address, by default with the same password.
+
+        Blocks, but for at most :data:`ANSWER_S` in each step.
+        """
+
+    def abort(self) -> None:
+        """Make the current call and all later ones fail."""
+
+
+@dataclass
+class Wait:
+    """A call during which nothing has been sent or received."""
+
+    total_s: float = 0.0
+    unasked_s: float = 0.0  # since the server was last asked
+    doubtful_s: float = 0.0  # since the server was last seen working
+    last: Finding | None = None
+
+    def add(self, elapsed_s: float) -> None:
+        """Count the time of one step."""
+        elapsed_s = min(elapsed_s, _MAX_STEP_S)
+        self.total_s += elapsed_s
+        self.unasked_s += elapsed_s
+        self.doubtful_s += elapsed_s
+
+    def is_ended_by(self, finding: Finding) -> bool:
+        """Take a new finding, and return whether the call has to be given up."""
+        previous, self.last = self.last, finding
+        self.unasked_s = 0.0
+        if finding is Finding.WORKING:
+            self.doubtful_s = 0.0
+            return self.total_s >= PATIENCE_S[finding]
+        # One finding is not enough: the answer may be on its way, or this process was suspended while it asked.
+        return previous is not None and self.doubtful_s >= max(PATIENCE_S[previous], PATIENCE_S[finding])
+
+
+class Watch:
+    """Watches one session from a thread. Each call that waits for the server runs in ``with watch:``, not nested.
+
+    Args:
+        error: creates the driver's error for a lost connection, which a call raises if it was given up.
+
+    Attributes:
+        reason: why the session was given up; empty if it was not.
+    """
+
+    def __init__(self, error: Callable[[str], Exception]) -> None:
+        self.reason = ""
+        self._error = error
+        self._calls = 0
+        self._is_waiting = False
+        self._password: str | None = None  # a newer one than the session's
+        self._stopped = Event()
+
+    def start(self, session: Watched, server: str, fresh_password: Callable[[], str | None]) -> None:
+        """Watch until :meth:`stop` is called, or the session is garbage.
+
+        Args:
+            server: its address, for messages.
+            fresh_password: runs the password command, if there is one.
+        """
+        reference = weakref.ref(session, lambda _: self.stop())
+        Thread(target=self._run, args=(reference, server, fresh_password), name="liveness", daemon=True).start()
+
+    def __enter__(self) -> None:
+        self._calls += 1
+        self._is_waiting = True
+
+    def __exit__(self, _type: object, error: BaseException | None, _traceback: object) -> None:
+        self._is_waiting = False
+        if self.reason and isinstance(error, Exception):
+            raise self._error(self.reason) from error
+
+    def stop(self) -> None:
+        """End the thread, without waiting for it."""
+        self._stopped.set()
+
+    def _run(self, reference: Callable[[], Watched | None], server: str, fresh: Callable[[], str | None]) -> None:
+        while not self._stopped.wait(TICK_S):
+            session = reference() if self._is_waiting else None
+            if session is not None:
+                self._follow_call(session, server, fresh)
+            del session  # a connection that nobody has closed must not keep its locks
+
+    def _follow_call(self, session: Watched, server: str, fresh_password: Callable[[], str | None]) -> None:
+        """Return when the current call has ended, has made progress, or was given up."""
+        before = (self._calls, session.traffic())
+        wait = Wait()
+        finding = None
+        counted_s = monotonic()
+        while not self._stopped.wait(TICK_S):
+            if wait.unasked_s >= ASK_EVERY_S and self._is_unchanged(session, before):
+                finding = self._ask(session)
+            now_s = monotonic()
+            wait.add(now_s - counted_s)
+            counted_s = now_s
+            if not self._is_unchanged(session, before):
+                return
+            if finding is None:
+                continue
+            is_new = finding is not wait.last
+            if wait.is_ended_by(finding):
+                self._give_up(session, f"no answer from {server} for {wait.total_s:.0f} s: {finding.value}")
+                return
+            if is_new and finding is Finding.WORKING:
+                _log.info("{server} is still working on a statement of this process", server=server)
+            if is_new and finding is Finding.REFUSED:  # the session's password may have expired
+                with suppress(BackendError):
+                    self._password = fresh_password()
+            finding = None
+
+    def _is_unchanged(self, session: Watched, before: tuple[int, bytes]) -> bool:
+        return self._is_waiting and (self._calls, session.traffic()) == before
+
+    def _ask(self, session: Watched) -> Finding:
+        try:
+            return session.ask_server(self._password)
+        except OSError:  # this process has no descriptor left, which says nothing about the server
+            return Finding.REFUSED
+        except Exception:  # without this thread, the call could wait for ever
+            _log.failure("unexpected error while asking the database server about a session")
+            return Finding.REFUSED
+
+    def _give_up(self, session: Watched, reason: str) -> None:
+        self.reason = reason
+        _log.warn("closing a connection to the database: {reason}", reason=reason)
+        self.stop()
+        session.abort()
+
+
+def traffic_of(connection: socket.socket | None) -> bytes:
+    """A value that changes whenever TCP has delivered data in either direction. Empty for other or closed sockets.
+
+    While a large statement or result crosses a slow network, the server shows the session as idle.
+    """
+    if connection is None:
+        return b""
+    try:
+        return connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TRAFFIC.stop)[_TRAFFIC]
+    except OSError:
+        return b""
