@@ -36,6 +36,7 @@ class Session(Connection):
 
     _sock: Any
     _secure: bool  # TLS or a local socket
+    _write_timeout: float | None
 
     def __init__(self, url: MySQLURL, host: str, port: int, client_flag: int = 0) -> None:
         self.settings: dict[str, str] = {}  # some of the server's variables; the dialect reads them
@@ -81,7 +82,7 @@ class Session(Connection):
             self._peer = self._sock.getpeername()
         except OSError as error:
             raise OperationalError(_SERVER_LOST, f"the server has closed the connection: {error.strerror}") from error
-        self.watch.start(self, self.unix_socket or str(self._server), fresh_password)
+        self.watch.start(self, str(self._server) if self._server.port else self._server.host, fresh_password)
         if not self.unix_socket:
             for option, value in _KEEPALIVE.items():
                 self._sock.setsockopt(socket.IPPROTO_TCP, option, value)
