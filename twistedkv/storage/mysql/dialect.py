@@ -21,8 +21,9 @@ from sqlalchemy.types import TypeEngine
 from twisted.logger import Logger
 
 from twistedkv.errors import MustStopError
-from twistedkv.storage.backend import BackendError, DatabaseInUseError, DatabaseUnavailableError, Size
+from twistedkv.storage.backend import BackendError, DatabaseInUseError, DatabaseUnavailableError, RevisionRow, Size
 from twistedkv.storage.mysql import advice
+from twistedkv.storage.mysql.inserts import insert_revisions
 from twistedkv.storage.mysql.url import MySQLURL
 from twistedkv.storage.mysql.views import MySQLExpressions
 from twistedkv.storage.sql.dialect import IN_USE, Dialect, constant
@@ -286,6 +287,10 @@ class MySQL(Dialect):
         hashed = func.concat(func.left(key, constant(HEAD_BYTES)), func.unhex(func.sha2(key, constant(256))))
         stored = func.if_(func.length(key) <= constant(HEAD_BYTES), key, hashed)
         return func.left(stored, constant(HEAD_BYTES + 32), type_=LargeBinary)  # no BLOB, which is grouped on disk
+
+    def bulk_insert(self, connection: Connection, rows: Sequence[RevisionRow]) -> bool:
+        session: Any = connection.connection.driver_connection
+        return insert_revisions(session, rows)
 
     def drop_if_damaged(self, connection: Connection, tables: Sequence[Table]) -> None:
         # DELETE has to read the rows, and only reading all of them would tell which table is corrupt. Views and grants

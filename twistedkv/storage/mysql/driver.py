@@ -10,8 +10,8 @@ from typing import Any
 
 from pymysql import Error as Error
 from pymysql import OperationalError as OperationalError
-from pymysql.connections import Connection
 
+from twistedkv.storage.mysql.prepared import PreparingConnection
 from twistedkv.storage.mysql.url import MySQLURL
 
 CONNECT_S = 3  # for each server in the URL
@@ -19,7 +19,7 @@ CONNECT_S = 3  # for each server in the URL
 _KEEPALIVE = {socket.TCP_KEEPIDLE: 4, socket.TCP_KEEPINTVL: 2, socket.TCP_KEEPCNT: 3, socket.TCP_USER_TIMEOUT: 10_000}
 
 
-class Session(Connection):
+class Session(PreparingConnection):
     """A connection in autocommit mode to one of the servers in ``url``. It begins with :meth:`start`."""
 
     _sock: Any
@@ -27,7 +27,6 @@ class Session(Connection):
 
     def __init__(self, url: MySQLURL, host: str, port: int, client_flag: int = 0) -> None:
         self.settings: dict[str, str] = {}  # some of the server's variables; the dialect reads them
-        self.sent_bytes = 0  # of statements other than queries
         self._closing = Lock()
         mode = self._ssl_mode = url.tls["ssl-mode"]
         super().__init__(

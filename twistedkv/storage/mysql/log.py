@@ -17,6 +17,7 @@ from twisted.logger import Logger
 from twistedkv.storage.backend import BackendError, DatabaseUnavailableError
 from twistedkv.storage.mysql.advice import DISK_FULL, number_of
 from twistedkv.storage.mysql.dialect import STATE_LOCK, MySQL
+from twistedkv.storage.mysql.inserts import insert_wal_row
 from twistedkv.storage.sql.log.dialect import LogDialect, MemberLock
 from twistedkv.storage.sql.log.rows import WALRow
 from twistedkv.storage.sql.schema import Moment, Now, log_metadata
@@ -151,10 +152,11 @@ class MySQLWithLog(MySQL, LogDialect):
             # One packet each way, without a cursor. Hexadecimal digits are much faster to write than escapes.
             number, kind, last_index, payload = row
             try:
-                session.query(
-                    "INSERT INTO raft_log (number, kind, last_index, payload)"
-                    f" VALUES ({number}, {kind}, {last_index}, X'{payload.hex()}')"
-                )
+                if not insert_wal_row(session, row):
+                    session.query(
+                        "INSERT INTO raft_log (number, kind, last_index, payload)"
+                        f" VALUES ({number}, {kind}, {last_index}, X'{payload.hex()}')"
+                    )
             except session.Error as error:
                 raise DBAPIError("INSERT INTO raft_log", None, error) from error
 
