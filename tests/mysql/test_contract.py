@@ -36,6 +36,15 @@ class ContractTests(OnMySQL, BackendContract, SynchronousTestCase):
             call()
             self.assertLess(self.work() - before, 2_000)
 
+    def test_page_reads_little_more_than_its_keys(self) -> None:
+        """A directory asks for two keys of each folder, so a small page must cost no more than a few entries."""
+        backend: Any = self.backend
+        backend.replace([Batch([put(main, b"%04d" % main) for main in range(1, 3_001)])])
+        for limit in (2, 1_000):
+            before = self.work()
+            self.assertEqual(len(backend.keys_at(b"0100", FROM_KEY, EVERYTHING, limit)), limit)
+            self.assertLess(self.work() - before, 200 + 8 * limit)
+
 
 class PreviousRowsTests(OnMySQL, PreviousRowsCase, SynchronousTestCase):
     """The rows that other rows have replaced."""

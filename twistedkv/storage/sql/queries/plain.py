@@ -42,6 +42,7 @@ from twistedkv.storage.sql.schema import DELETED, VERSION, key_revisions, revisi
 ROWS_PER_SELECT = 500
 FIRST_ROWS = 64  # of a page, which a few large ones may fill
 SMALL_BYTES = 32 << 10  # a larger row gets a query of its own, because drivers receive all rows of a query at once
+SPARE_ENTRIES = 6  # in the first part of a page of keys, beyond its limit
 TERMS = (1, 8, 64)  # per statement; see _Repeated
 
 _row, _entry, _time = revisions.c, key_revisions.c, revision_times.c
@@ -144,7 +145,8 @@ class PlainKeyPages:
 
     def columns(self, connection: Connection, key: bytes, range_end: bytes | None, last: int, limit: int) -> KeyColumns:
         found = KeyColumns.of(())
-        for part in self._parts(connection, key, range_end, last):
+        span = min(limit + SPARE_ENTRIES, PART_ENTRIES) if limit else SAMPLE_ENTRIES  # a directory asks for two keys
+        for part in self._parts(connection, key, range_end, last, span):
             live = KeyColumns.of(verified_entries(self._live(connection, part, key, range_end)))
             room = (limit or NO_LIMIT) - len(found.keys)
             for column, more in zip(found, live, strict=True):
@@ -157,15 +159,17 @@ class PlainKeyPages:
         # The index has only the heads of long keys, so the database cannot count between long bounds.
         is_exact = max(len(key), len(range_end or b"")) < self._head_bytes
         total = 0
-        for part in self._parts(connection, key, range_end, last):
+        for part in self._parts(connection, key, range_end, last, SAMPLE_ENTRIES):
             if is_exact and part.live_count is not None:
                 total += connection.execute(part.live_count, part.bounds).scalar_one()
             else:
                 total += len(self._live(connection, part, key, range_end))
         return total
 
-    def _parts(self, connection: Connection, key: bytes, range_end: bytes | None, last: int) -> Iterator[_Part]:
-        """Divide a range into parts of growing size. Keys with the same head are in the same part."""
+    def _parts(
+        self, connection: Connection, key: bytes, range_end: bytes | None, last: int, span: int
+    ) -> Iterator[_Part]:
+        """Divide a range into parts that grow from ``span`` entries. Keys with the same head are in the same part."""
         head_bytes = self._head_bytes
         if range_end is None and len(key) <= head_bytes:
             yield _Part(self._of_key, None, {"start": key, "last": last})
@@ -174,7 +178,6 @@ class PlainKeyPages:
         end = _end_of(key, range_end)
         if end is not None and len(end) > head_bytes:
             end = after_prefix(end[:head_bytes])
-        span = SAMPLE_ENTRIES
         while start is not None and (end is None or start < end):
             query = self._queries[end is None].later_key
             later_key = connection.execute(query, {"start": start, "end": end, "limit": span}).scalar()
