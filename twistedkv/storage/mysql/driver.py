@@ -13,9 +13,9 @@ from typing import Any
 
 from pymysql import Error as Error
 from pymysql import OperationalError as OperationalError
-from pymysql.connections import Connection
 
 from twistedkv.storage.mysql.advice import is_galera, number_of
+from twistedkv.storage.mysql.prepared import PreparingConnection, Statement
 from twistedkv.storage.mysql.url import MySQLURL, Server
 from twistedkv.storage.sql import liveness
 from twistedkv.storage.sql.liveness import Finding, Watch, traffic_of
@@ -31,7 +31,7 @@ _IDENTITY = "SELECT CONNECTION_ID(), CONCAT_WS(' ', @@hostname, @@port, @@server
 _COMMAND = "SELECT command FROM information_schema.processlist WHERE id = %s"  # users see their own sessions
 
 
-class Session(Connection):
+class Session(PreparingConnection):
     """A connection in autocommit mode to one of the servers in ``url``. It begins with :meth:`start`."""
 
     _sock: Any
@@ -40,7 +40,6 @@ class Session(Connection):
 
     def __init__(self, url: MySQLURL, host: str, port: int, client_flag: int = 0) -> None:
         self.settings: dict[str, str] = {}  # some of the server's variables; the dialect reads them
-        self.sent_bytes = 0  # of statements other than queries
         self.watch = Watch(partial(OperationalError, _SERVER_LOST))
         self._closing = Lock()
         self._url = url
@@ -123,6 +122,10 @@ class Session(Connection):
     def _read_ok_packet(self) -> Any:
         with self.watch:  # the answer to commit() and rollback()
             return super()._read_ok_packet()  # type: ignore[misc]
+
+    def _read_statement(self) -> Statement:
+        with self.watch:
+            return super()._read_statement()
 
     def traffic(self) -> bytes:
         """See :class:`~twistedkv.storage.sql.liveness.Watched`, also for the next method."""
