@@ -26,6 +26,7 @@ from twistedkv.state.lease import GrantedLease, encode_record, record_key
 from twistedkv.state.v2.records import load_store
 from twistedkv.state.v2.tree import V2Store
 from twistedkv.storage.backend import MAX_MAIN, BackendError, Batch, Bucket, RevisionRow, pack
+from twistedkv.storage.mysql import url as mysqlurl
 from twistedkv.storage.postgresql import url as postgresqlurl
 from twistedkv.storage.sql.backend import SQLBackend
 from twistedkv.storage.sql.dialect import Dialect
@@ -35,6 +36,18 @@ MAX_MISSING: Final = 1_000_000  # revisions without a row; each of them needs a 
 
 _POLL_S: Final = 0.2
 _DEFAULT_DATABASE: Final = "kubernetes"
+_DEFAULT_ENDPOINTS: Final = {  # what kine uses for a scheme alone
+    "sqlite": "./db/state.db",
+    "mysql": "root@unix(/var/run/mysqld/mysqld.sock)/",
+    "postgres": "postgres:postgres@localhost/",
+    "postgresql": "postgres:postgres@localhost/",
+}
+# Go's driver also takes a network without an address, and no network at all.
+_MYSQL_NETWORKS: Final = {"": "tcp(127.0.0.1)", "tcp": "tcp(127.0.0.1)", "unix": "unix(/tmp/mysql.sock)"}
+_MYSQL: Final = re.compile(
+    r"(?P<login>.*@)?(?P<network>[^@/()]*)(\((?P<address>[^()]*)\))?/(?P<database>[^/?@]*)(\?(?P<query>[^@]*))?",
+    re.DOTALL,
+)
 _PGX_PARAMETERS: Final = ("default_query_exec_mode", "statement_cache_capacity", "description_cache_capacity")
 _COMPACTION: Final = "compact_rev_key"  # kine's own row, with the compact revision in prev_revision
 _CLIENTS_COMPACTION: Final = "compact_rev_key_apiserver"  # what clients see under the name above, as version|value
@@ -54,10 +67,13 @@ def storage_url(endpoint: str) -> str:
     scheme, slashes, rest = endpoint.partition("://")
     if not slashes and (os.path.exists(endpoint) or not re.search("[=@]", endpoint)):  # otherwise it may be a login
         return f"sqlite:///{os.path.abspath(endpoint)}"
+    if slashes and not rest:
+        rest = _DEFAULT_ENDPOINTS.get(scheme, "")
+        endpoint += rest
     if scheme == "sqlite":  # the path begins after two slashes, and the parameters are those of Go's driver
         return f"sqlite:///{os.path.abspath(rest.removeprefix('file:').partition('?')[0])}"
     if scheme in ("mysql", "mariadb"):
-        return re.sub(r"/(?=(\?[^/@]*)?$)", f"/{_DEFAULT_DATABASE}", endpoint) if rest else endpoint
+        return _mysql_url(scheme, rest)
     if scheme not in postgresqlurl.SCHEMES:
         raise BackendError("--kine needs the path of state.db, or a URL with sqlite://, postgres:// or mysql://")
     try:
@@ -70,6 +86,30 @@ def storage_url(endpoint: str) -> str:
         parameters["options"] = f"{parameters.get('options', '')} -csearch_path={schema}".lstrip()
     known = {name: value for name, value in parameters.items() if name not in _PGX_PARAMETERS}
     return f"postgresql://?{urlencode(known, quote_via=quote)}"
+
+
+def _mysql_url(scheme: str, source_name: str) -> str:
+    """Fill in the defaults of kine and of its driver. Our usual spelling of a URL is accepted, too."""
+    found = _MYSQL.fullmatch(source_name)
+    if found is None:
+        raise BackendError("bad URL for --kine: write it like mysql://user:password@tcp(host:3306)/database")
+    parts = found.groupdict("")
+    network = parts["network"]
+    if network in ("tcp4", "tcp6"):
+        network = "tcp"
+    if parts["address"]:
+        server = f"{network}({parts['address']})"
+    elif re.search("(^|&)unix[-_]socket=", parts["query"]):  # our spelling, with a password that is percent-encoded
+        server = network
+    else:
+        server = _MYSQL_NETWORKS.get(network, network)
+    query = f"?{parts['query']}" if parts["query"] else ""
+    url = f"{scheme}://{parts['login']}{server}/{parts['database'] or _DEFAULT_DATABASE}{query}"
+    try:
+        mysqlurl.parse(url)
+    except ValueError as error:
+        raise BackendError(f"bad URL for --kine: {error}") from error
+    return url
 
 
 def check_other_file(url: str, storage: str) -> None:

@@ -29,6 +29,8 @@ _PARAMETERS: Final = ("ssl-mode", "ssl-ca", "ssl-cert", "ssl-key", "unix-socket"
 _IGNORED: Final = (  # those of kine's driver that have no effect here
     *("charset", "collation", "interpolateparams", "loc", "multistatements", "parsetime", "maxallowedpacket"),
     *("allownativepasswords", "allowcleartextpasswords", "rejectreadonly", "timeout", "readtimeout", "writetimeout"),
+    *("allowallfiles", "allowoldpasswords", "checkconnliveness", "clientfoundrows", "columnswithalias", "compress"),
+    *("connectionattributes", "timetruncate"),
 )
 
 

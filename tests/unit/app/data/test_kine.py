@@ -60,6 +60,26 @@ class SQLiteTests(KineImport, OnSQLite, SynchronousTestCase):
 
 
 class EndpointTests(SynchronousTestCase):
+    def test_short_spellings(self) -> None:
+        """What an endpoint leaves out is what kine and its drivers would use."""
+        for endpoint, url in {
+            "mysql://": "mysql://root@unix(/var/run/mysqld/mysqld.sock)/kubernetes",
+            "mysql:///": "mysql://tcp(127.0.0.1)/kubernetes",
+            "mysql://u:p@/k3s": "mysql://u:p@tcp(127.0.0.1)/k3s",
+            "mysql://u:p%41@tcp/": "mysql://u:p%41@tcp(127.0.0.1)/kubernetes",
+            "mysql://u:a@b/c@tcp()/k3s": "mysql://u:a@b/c@tcp(127.0.0.1)/k3s",
+            "mysql://u@tcp6([::1]:3307)/?compress=true": "mysql://u@tcp([::1]:3307)/kubernetes?compress=true",
+            "mysql://u@unix/k3s": "mysql://u@unix(/tmp/mysql.sock)/k3s",
+            "mysql://u@a,b:3307/": "mysql://u@a,b:3307/kubernetes",
+            "mysql://u@/k3s?unix-socket=/run/s": "mysql://u@/k3s?unix-socket=/run/s",
+            "sqlite://": f"sqlite:///{Path.cwd()}/db/state.db",
+        }.items():
+            self.assertEqual(kine.storage_url(endpoint), url)
+        self.assertEqual(
+            parse(kine.storage_url("postgres://")).parameters,
+            {"user": "postgres", "password": "postgres", "host": "localhost", "dbname": "kubernetes"},
+        )
+
     def test_defaults_of_kine(self) -> None:
         """A URL selects the same database as in kine."""
         for endpoint, database in (("postgres://u:p@h", "kubernetes"), ("postgres://u:p@h/K3s", "k3s")):
