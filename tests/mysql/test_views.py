@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from contextlib import closing
 
 from sqlalchemy import Connection, Engine, event
 from twisted.trial.unittest import SynchronousTestCase
@@ -12,8 +13,10 @@ from tests.support.storage.checksums import ChecksumCases
 from tests.support.storage.databases import Rows
 from tests.support.storage.sqlpage import PageCases
 from tests.support.storage.views import ViewCases
+from twistedkv.app.data.urls import open_backend
 from twistedkv.storage.backend import BackendError, Batch, RevisionTime
 from twistedkv.storage.contract import put
+from twistedkv.storage.mysql.url import parse
 
 
 class AsOwner(OnMySQL):
@@ -50,6 +53,25 @@ class ViewTests(ViewCases, AsOwner, SynchronousTestCase):
             self.assertEqual(len(run(self.storage, query)), count)
             reads = run(self.storage, query, "SHOW SESSION STATUS LIKE 'Handler_read%'")
             self.assertLess(sum(int(number) for _, number in reads), 500)
+
+    def test_login_is_replaced(self) -> None:
+        """After a start with another user, the views work without the first one, also for their readers."""
+        self.backend.write(Batch([put(2, b"a")]))
+        self.backend.close()
+        parts = parse(self.storage)
+        root = f"{server_url().rpartition('/')[0]}/{parts.database}"
+        former, reader = (f"{kind}{parts.user[1:]}" for kind in "fr")
+        for user, rights in ((former, f"ALL ON {parts.database}.*"), (reader, "SELECT ON `keys`")):
+            run(root, f"CREATE USER {user}@'127.0.0.1'", f"GRANT {rights} TO {user}@'127.0.0.1'")
+            self.addCleanup(run, server_url(), f"DROP USER IF EXISTS {user}@'127.0.0.1'")
+        definers = "SELECT DISTINCT definer FROM information_schema.views WHERE table_schema = DATABASE()"
+        with closing(open_backend(self.storage.replace(parts.user, former, 1))) as backend:
+            backend.open()
+        self.assertEqual(run(root, definers), [(f"{former}@127.0.0.1",)])
+        run(root, f"DROP USER {former}@'127.0.0.1'")
+        self.backend.open()
+        self.assertEqual(run(root, definers), [(f"{parts.user}@127.0.0.1",)])
+        self.assertEqual(run(self.storage.replace(parts.user, reader, 1), "SELECT `key` FROM `keys`"), [("a",)])
 
     def test_names_of_other_tables(self) -> None:
         """If a table of another program has a view's name, the member starts without that view."""

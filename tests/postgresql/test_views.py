@@ -31,6 +31,19 @@ class ViewTests(ViewCases, OnPostgreSQL, SynchronousTestCase):
         self.assertEqual(self.select(rights), before)
         self.assertIn("=r/", str(before))
 
+    def test_login_is_replaced(self) -> None:
+        """A view of a former login goes to the owner of the tables, and keeps its readers."""
+        self.backend.close()
+        schema = self.select("SELECT current_schema()")[0][0]
+        former, reader = f"former_{schema}", f"reader_{schema}"
+        self.execute(f"CREATE ROLE {former}", f"CREATE ROLE {reader}", f"ALTER VIEW keys OWNER TO {former}")
+        self.addCleanup(self.execute, f"DROP OWNED BY {reader}", f"DROP ROLE {reader}")
+        self.execute(f"GRANT USAGE ON SCHEMA {schema} TO {reader}", f"GRANT SELECT ON keys TO {reader}")
+        read = (f"SET ROLE {reader}", "SELECT * FROM keys")
+        self.assertRaises(InsufficientPrivilege, self.execute, *read)
+        self.backend.open()
+        self.execute(f"DROP ROLE {former}", *read)
+
     def test_members_of_schema_4(self) -> None:
         """The view can replace that of earlier releases, because its columns have the same types and collations."""
         self.backend.close()

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
-from sqlalchemy import func, literal_column, select
+from sqlalchemy import Connection, func, literal_column, select
 from sqlalchemy.dialects.mysql import dialect
 
 from twistedkv.storage.backend import SUB_BITS
@@ -15,6 +15,10 @@ from twistedkv.storage.sql.views.expressions import Expressions, Value
 _EXACT = "/*M! COLLATE utf8mb4_nopad_bin */ /*!80017 COLLATE utf8mb4_0900_bin */"
 _SURROGATE = "_latin1 x'ed5ba02dbf5d' COLLATE latin1_bin"  # the pattern \xed[\xa0-\xbf]
 _WINDOWS = [16**power for power in range(1, 6)]  # in revisions; see time_of_row()
+_OF_OTHER_USERS = (
+    "SELECT table_name FROM information_schema.views"
+    " WHERE table_schema = DATABASE() AND CAST(definer AS BINARY) <> CAST(CURRENT_USER() AS BINARY)"
+)
 
 
 class MySQLExpressions(Expressions):
@@ -22,6 +26,12 @@ class MySQLExpressions(Expressions):
 
     def replace_view(self, name: str, query: str) -> Sequence[str]:
         return (f"CREATE OR REPLACE VIEW {name} AS {query}",)
+
+    def changes_of_owner(self, connection: Connection, queries: Mapping[str, str]) -> Mapping[str, Sequence[str]]:
+        # A view reads with the rights of the user who has defined it. Without that user, it fails, and so does a dump.
+        # SQL SECURITY INVOKER would shut out the readers who were granted only the views. Their grants outlast this.
+        names = connection.exec_driver_sql(_OF_OTHER_USERS).scalars()
+        return {name: self.replace_view(f"`{name}`", queries[name]) for name in names if name in queries}
 
     def text(self, data: Value) -> Value:
         raw = _sql(data)

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
-from sqlalchemy import Integer, case, cast, func, literal_column
+from sqlalchemy import Connection, Integer, case, cast, func, literal_column
 
 from twistedkv.storage.sql.schema import HEAD_BYTES
 from twistedkv.storage.sql.views.expressions import Expressions, Value
@@ -15,12 +15,30 @@ UTF8_IN_HEX = (
     "(?:f0[9ab]|f[1-3][89ab]|f48).[89ab].[89ab].)*$"
 )
 
+# Finds the views with another owner than the tables. One that an administrator has given to a third role is left alone
+# as long as it works.
+_OF_OTHER_ROLES = (
+    "SELECT view.relname, rows.relowner::regrole::text FROM pg_class AS view, pg_class AS rows"
+    " WHERE rows.oid = 'revisions'::regclass AND view.relkind = 'v' AND view.relnamespace = rows.relnamespace"
+    " AND view.relowner <> rows.relowner AND (pg_has_role(view.relowner, 'USAGE')"
+    " OR NOT has_table_privilege(view.relowner, rows.oid, 'SELECT'))"
+)
+
 
 class PostgreSQLExpressions(Expressions):
     """In PostgreSQL, text has no zero bytes, and only characters of the database's encoding."""
 
     def replace_view(self, name: str, query: str) -> Sequence[str]:
         return (f"CREATE OR REPLACE VIEW {name} AS {query}",)  # unlike DROP, it keeps the rights of other roles
+
+    def changes_of_owner(self, connection: Connection, queries: Mapping[str, str]) -> Mapping[str, Sequence[str]]:
+        # A view reads with the rights of its owner. The owner of the tables has them whichever login the member uses.
+        found = connection.exec_driver_sql(_OF_OTHER_ROLES)
+        return {
+            name: [f'ALTER VIEW "{name}" OWNER TO {owner.replace("%", "%%")}']
+            for name, owner in found
+            if name in queries
+        }
 
     def text(self, data: Value) -> Value:
         # The format "escape" is longer than the data if there are zero bytes, backslashes, or bytes above 127.

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any, TypeAlias
 
-from sqlalchemy import ColumnElement, Text, cast, column, func, literal_column, select, table
+from sqlalchemy import ColumnElement, Connection, Text, cast, column, func, literal_column, select, table
 
 from twistedkv.storage.backend import SUB_BITS
 
@@ -23,6 +23,14 @@ class Expressions:
     def replace_view(self, name: str, query: str) -> Sequence[str]:
         """The statements that replace the view of another release. ``name`` is quoted."""
         return f"DROP VIEW IF EXISTS {name}", f"CREATE VIEW {name} AS {query}"
+
+    def changes_of_owner(self, connection: Connection, queries: Mapping[str, str]) -> Mapping[str, Sequence[str]]:
+        """The statements for each view that reads with the rights of a login that may be dropped, or has been.
+
+        Args:
+            queries: of the member's views, by their names.
+        """
+        return {}
 
     def text(self, data: Value) -> Value:
         """``data`` as text. Ideally only if it is UTF-8 without zero bytes, and else ``\\x`` and hexadecimal digits."""

@@ -32,6 +32,10 @@ from twistedkv.storage.sql.schema import buckets, key_revisions, revisions, view
 from twistedkv.storage.sql.views.expressions import Expressions, Value
 
 _FAILED = "cannot create the view {view} for other programs: {reason}"
+_NOT_OWNED = (
+    "the view {view} and maybe others depend on another login, and fail without it: {reason}; let the member's user "
+    "own and replace the views, end the transactions that read them, and restart the member"
+)
 _change = revisions.alias("change")
 _main = _change.c.revision.bitwise_rshift(SUB_BITS)
 _size = func.length(_change.c.key) + func.length(_change.c.value)
@@ -50,12 +54,23 @@ def update_views(connection: Connection, dialect: Dialect) -> None:
     if sql is None:
         return
     existing = {row.name: row.query for row in connection.execute(select(view_queries))}
-    for name, query in _queries(connection, dialect, sql).items():
+    queries = _queries(connection, dialect, sql)
+    for name, query in queries.items():
         quoted = connection.dialect.identifier_preparer.quote_identifier(name)
         if name not in existing:  # then a view with this name is another program's, and must not be replaced
             _create_view(connection, dialect, name, query, f"CREATE VIEW {quoted} AS {query}")
         elif existing[name] != query and _try(connection, name, sql.replace_view(quoted, query)):
             _record(connection, name, query)
+    _change_owners(connection, sql, queries)
+
+
+def _change_owners(connection: Connection, sql: Expressions, queries: Mapping[str, str]) -> None:
+    """Make the member's views independent of its former logins."""
+    recorded = set(connection.scalars(select(view_queries.c.name)))
+    own = {name: query for name, query in queries.items() if name in recorded}
+    for name, statements in sql.changes_of_owner(connection, own).items():
+        if not _try(connection, name, statements, _NOT_OWNED):
+            return  # the others would probably fail, too, and each may wait for a reader's lock
 
 
 def _create_view(connection: Connection, dialect: Dialect, name: str, query: str, statement: str) -> None:
@@ -72,7 +87,7 @@ def _create_view(connection: Connection, dialect: Dialect, name: str, query: str
         connection.execute(delete(view_queries).where(view_queries.c.name == name))
 
 
-def _try(connection: Connection, name: str, statements: Iterable[str]) -> bool:
+def _try(connection: Connection, name: str, statements: Iterable[str], warning: str = _FAILED) -> bool:
     """Run the statements for a view. If one fails, undo them, log the reason, and return False."""
     try:
         for statement in ("SAVEPOINT before_view", *statements):
@@ -83,7 +98,7 @@ def _try(connection: Connection, name: str, statements: Iterable[str]) -> bool:
         with suppress(DBAPIError):  # where DDL commits, the savepoint is gone
             connection.exec_driver_sql("ROLLBACK TO SAVEPOINT before_view")
         message = str(error.orig.args[-1] if error.orig else error)
-        _log.warn(_FAILED, view=name, reason=" ".join(message.split()))
+        _log.warn(warning, view=name, reason=" ".join(message.split()))
         return False
     return True
 
