@@ -14,7 +14,7 @@ from twistedkv.storage.backend import BackendError, Batch, Bucket, RevisionRow
 from twistedkv.storage.contract import EVERYTHING, FROM_KEY, put, tombstone
 from twistedkv.storage.postgresql import dialect as postgresql
 from twistedkv.storage.postgresql.dialect import PostgreSQL
-from twistedkv.storage.sql import commits
+from twistedkv.storage.sql import commits, patience
 from twistedkv.storage.sql.backend import SQLBackend
 from twistedkv.storage.sql.commits import DatabaseChangedError
 from twistedkv.storage.sql.queries.sets import queries_of
@@ -214,6 +214,7 @@ class SharedServerTests(SynchronousTestCase):
     def test_forgotten_transaction(self) -> None:
         """Another session's read transaction blocks neither writes nor a replacement; defragmentation reports it."""
         self.patch(postgresql, "WHOLE_TABLE_WAIT_S", 0.5)
+        self.patch(patience, "PATIENCE_S", 0.0)
         with connect(self.url) as reader:
             reader.execute("SET application_name = 'somebody''s psql'")
             reader.execute("BEGIN")
@@ -227,6 +228,18 @@ class SharedServerTests(SynchronousTestCase):
         self.assertEqual(self.backend.range_at(b"", FROM_KEY, EVERYTHING), [put(2, b"b"), put(1, b"new")])
         self.assertEqual(self.backend.records(Bucket.META), {b"applied": b"new"})
         self._defragment()
+
+    def test_erasing_beside_a_reader(self) -> None:
+        """No step waits for the lock of an open transaction, and the steps continue after its end."""
+        self.patch(patience, "PATIENCE_S", 3600.0)
+        with connect(self.url) as reader:
+            reader.execute("BEGIN")
+            reader.execute("SELECT count(*) FROM revisions")
+            for _ in range(30):
+                self.assertFalse(self.backend.erase(bytes))
+            self.backend.write(Batch([put(2, b"b")]))
+        while not self.backend.erase(bytes):
+            pass
 
     def test_index_with_gaps(self) -> None:
         """If the first release has left gaps in the index by key, a compaction does not delete the keys in them."""

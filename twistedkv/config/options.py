@@ -112,8 +112,8 @@ class Config:
     )
     storage_password_command: str = _member(
         types.COMMAND,
-        "Command that prints the password for --storage, such as a cloud's login token. It runs for each new "
-        "connection, without a shell, and must end within 10 seconds. Its output is never logged.",
+        "Command that prints the password for --storage, such as a cloud's login token. It runs without a "
+        "shell, and must end within 10 seconds. Its output is used for at most 5 seconds, and is never logged.",
     )
     encryption_key_file: str = _member(
         types.PATH,

@@ -39,6 +39,7 @@ from twistedkv.server.member import Member
 from twistedkv.server.parts import Cluster, Host, MemberWAL, Requests
 from twistedkv.server.persistence.database import MemberDatabase, MemberState
 from twistedkv.server.persistence.quota import Quota
+from twistedkv.server.persistence.sizelimit import SizeLimit
 from twistedkv.server.persistence.sweeper import Sweeper
 from twistedkv.server.persistence.timerecorder import TimeRecorder
 from twistedkv.server.persistence.walcompaction import WALCompactor
@@ -55,6 +56,7 @@ from twistedkv.state.apply import Applier, Loaded
 from twistedkv.state.auth.caller import header_of
 from twistedkv.state.watch.events import ResponseEncoder
 from twistedkv.storage.backend import Backend, Bucket
+from twistedkv.storage.capabilities import Capabilities
 from twistedkv.storage.keyring import Keyring
 from twistedkv.storage.wal.base import DurableWAL
 from twistedkv.storage.wal.format import Recovered
@@ -108,7 +110,7 @@ def build_member(
     # The connections to the other members.
     cluster = _build_cluster(host, storage, life, state, wal)
     # What clients wait for: proposals, reads, watches and leases.
-    requests = _build_requests(host, life, state, wal, cluster)
+    requests = _build_requests(host, storage, life, state, wal, cluster)
     # What happens when time passes, the leader changes or entries are applied.
     reactions = reactions_type(
         node=wal.node,
@@ -312,13 +314,17 @@ def _build_cluster(host: Host, storage: MemberStorage, life: Lifecycle, state: M
     )
 
 
-def _build_requests(host: Host, life: Lifecycle, state: MemberState, wal: MemberWAL, cluster: Cluster) -> Requests:
+def _build_requests(
+    host: Host, storage: MemberStorage, life: Lifecycle, state: MemberState, wal: MemberWAL, cluster: Cluster
+) -> Requests:
     config, reactor, metrics, applier, node = host.config, host.reactor, host.metrics, state.applier, wal.node
     election_s = config.election_timeout_ms / 1000
     timeout_s = _REQUEST_TIMEOUT_S + 2 * election_s
     started_ms = int(host.wall_s() * 1000)
     ids = RequestIds(cluster.member_id, started_ms)
     waiting = RequestWaiters(timeout_s)
+    database_limit = SizeLimit(Capabilities.of(storage.backend).size_refusal, reactor)
+    database_limit.warn_if_below(config.max_request_bytes)
     proposals = Proposals(
         node=node,
         peers=cluster.peers,
@@ -329,6 +335,7 @@ def _build_requests(host: Host, life: Lifecycle, state: MemberState, wal: Member
         timeout_s=timeout_s,
         election_s=election_s,
         limit_bytes=config.max_request_bytes,
+        database_limit=database_limit,
         metrics=metrics,
         wake=life.wake,
         v2_refusal=cluster.guard.refusal,

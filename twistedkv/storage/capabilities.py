@@ -43,6 +43,10 @@ class Capabilities(NamedTuple):
     # Takes --storage-password-command, before any connection is made.
     use_password_command: Annotated[Callable[[str], None] | None, Exposes.NOTHING] = None
 
+    # Why a key and its value cannot have this many bytes together, and what to change; empty if they can. The member
+    # then refuses the request. It is called on another thread after open(), and must not block.
+    size_refusal: Annotated[Callable[[int], str], Exposes.NOTHING] = lambda size_bytes: ""
+
     # Looks for damage briefly, at a start. It may raise DamagedError.
     quick_check: Annotated[Callable[[], None], Exposes.NOTHING] = lambda: None
 

@@ -3,7 +3,11 @@
 from __future__ import annotations
 
 import shlex
+import time
+from collections.abc import Callable
+from functools import partial
 from pathlib import Path
+from typing import Final, TypeVar
 
 import click
 
@@ -21,6 +25,10 @@ from twistedkv.cli.output import write_lines
 from twistedkv.cli.signals import unwinding_on_signals
 from twistedkv.cli.terminal import key_count, progress
 from twistedkv.gocompat.sizes import size_text
+
+T = TypeVar("T")
+
+PAUSES_S: Final = (0.5, 1.0, 2.0, 4.0, 8.0, 15.0, 30.0, 60.0)  # before each new attempt; see _repeated_if_aborted()
 
 
 @click.group(cls=Group)
@@ -120,13 +128,15 @@ def copy(
     from twistedkv.app.data.urls import shown_storage
 
     with file_errors(), progress("Copying", "revisions") as report:
-        copied = copy_storage(
+        attempt = partial(
+            copy_storage,
             Storage(source, from_password_command),
             Storage(target, storage_password_command),
             data_dir=Path(data_dir) if data_dir else None,
             keyring=keyring_from(keys),
             progress=report,
         )
+        copied = _repeated_if_aborted(attempt)
     if copied.is_wal_in_target:
         log = "--log-in-storage"
     elif data_dir:
@@ -148,15 +158,21 @@ def check(url: str, storage_password_command: str, **keys: str) -> None:
     """Check a member's database, and explain repairs.
 
     URL is the value of the member's option --storage. A write-ahead log in the database is checked, too. The database
-    is not changed. With SQLite and PostgreSQL, the member may be running.
+    is not changed. With SQLite, PostgreSQL and MySQL, the member may be running.
     """
     from twistedkv.app.data.urls import open_backend, without_password
-    from twistedkv.server.integrity.check import check_database
+    from twistedkv.server.integrity.check import Content, check_database
     from twistedkv.server.integrity.faults import Faults
 
-    name, faults = without_password(url), Faults()
+    name = without_password(url)
     with file_errors(), progress("Checking", "revisions") as report:
-        content = check_database(name, open_backend(url, storage_password_command), faults, report, keyring_from(keys))
+        backend, keyring = open_backend(url, storage_password_command), keyring_from(keys)
+
+        def attempt() -> tuple[Content | None, Faults]:
+            found = Faults()
+            return check_database(name, backend, found, report, keyring), found
+
+        content, faults = _repeated_if_aborted(attempt)
     if faults.count:
         write_lines(faults.lines())
         raise CommandError(f"{name} has {faults.count:,} fault{'s' if faults.count > 1 else ''}")
@@ -167,3 +183,27 @@ def check(url: str, storage_password_command: str, **keys: str) -> None:
                 f"changes, {size_text(content.size_bytes)}"
             ]
         )
+
+
+def _repeated_if_aborted(attempt: Callable[[], T]) -> T:
+    """Begin again if the database server ends the transaction of ``attempt``, as Galera does during a defragmentation.
+
+    Raises:
+        CommandError: that has happened each time.
+    """
+    from twistedkv.storage.backend import BackendError
+    from twistedkv.storage.mysql.advice import is_aborted
+
+    for pause_s in (0.0, *PAUSES_S):
+        if pause_s:
+            click.echo(f"The database server has ended the transaction; beginning again in {pause_s:g} s", err=True)
+            time.sleep(pause_s)  # noqa: TID251  the command has no reactor
+        try:
+            return attempt()
+        except BackendError as error:
+            if not is_aborted(error):
+                raise
+    raise CommandError(
+        "the database server has ended each attempt, because tables are being rebuilt or altered; repeat the command "
+        "after the defragmentation or the change of the encryption key"
+    )

@@ -43,6 +43,7 @@ from twistedkv.raft.node import RaftNode
 from twistedkv.server.core.forwarded import HOLD_TIMEOUTS
 from twistedkv.server.core.lifecycle import Lifecycle
 from twistedkv.server.metrics.metrics import Metrics
+from twistedkv.server.persistence.sizelimit import ALWAYS_FITS_BYTES, SizeLimit
 from twistedkv.server.persistence.sweeper import PhysicalCompaction, Sweeper
 from twistedkv.server.persistence.walwriter import WALWriter
 from twistedkv.server.waiters import DecodedRequest, DeferredWaiter, RequestWaiters, Waiter
@@ -80,6 +81,7 @@ class Proposals:
     timeout_s: float
     election_s: float
     limit_bytes: int
+    database_limit: SizeLimit
     metrics: Metrics
     wake: Callable[[], None]
     v2_refusal: Callable[[], KVError | None]
@@ -160,7 +162,7 @@ class Proposals:
         leading: bool,
         decoded: DecodedRequest | None = None,
     ) -> None:
-        if len(data) > limit_bytes:
+        if len(data) > limit_bytes or (len(data) > ALWAYS_FITS_BYTES and not self._can_be_stored(data)):
             waiter.fail(RequestTooLargeError())
             return
         self.waiting.add(request_id, waiter, self.clock.seconds(), data, decoded)
@@ -168,6 +170,10 @@ class Proposals:
         self._pending[request_id] = data
         if leading:
             self._leader_only[request_id] = self.node.term
+
+    def _can_be_stored(self, data: bytes) -> bool:
+        # The record of a v2 event also has the previous value, which may be just as large.
+        return self.database_limit.admits(2 * len(data) if is_v2_entry(data) else len(data))
 
     def change_members(self, change: ConfChange) -> Deferred[None]:
         """Add a membership change. The Deferred fires when this member has applied it.

@@ -5,11 +5,12 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Mapping
 
-MIN_PACKET_BYTES = 16 << 20  # MariaDB's default; the driver doubles the size of values
+MIN_PACKET_BYTES = 16 << 20  # MariaDB's default; statements with many small values have up to half of it
 
 # PyMySQL's OperationalError also stands for wrong statements, so errors are told apart by their numbers.
 DISK_FULL = frozenset({1021, 1114})
 _TOO_LARGE = frozenset({1153})  # for max_allowed_packet
+_DEADLOCK = 1213
 _LOGIN_REFUSED = frozenset({1044, 1045, 1129})  # no access to the database, wrong password, blocked host
 _OVERLOADED = frozenset({1040, 1041, 1135, 1203, 1226})  # too many connections, or no memory or threads
 _CONNECTION_FAILED = frozenset({1158, 1159, 1160, 1161, 2002, 2003, 2006, 2013, 2014, 2026, 2055})
@@ -37,7 +38,7 @@ _ADVICE = {
     (1071, 1709): "set innodb_page_size to at least 16K on the server",
     (1129,): "run mysqladmin flush-hosts on the server",
     (1130,): "create the user for this host: CREATE USER {user}@'%' IDENTIFIED BY '…'",
-    (1153, 1301): "raise max_allowed_packet on the server to three times --max-request-bytes",
+    (1153, 1301): "raise max_allowed_packet on the server above the highest --max-request-bytes of all members",
     (1197,): "raise max_binlog_cache_size on the server",
     (1205,): "another session has locked a table or a row of this member; SHOW PROCESSLIST shows which",
     (1206,): "raise innodb_buffer_pool_size on the server",
@@ -55,7 +56,8 @@ _ADVICE_BY_TEXT = {  # the driver has one number for all failed connections; the
     "(Hostname|IP address) mismatch": "use a name from the server's certificate as the host in --storage",
     "CERTIFICATE_VERIFY_FAILED": "set ssl-ca in --storage to the file of the server's CA",
     r"\[SSL": "check ssl-cert and ssl-key in --storage, and the server's settings for TLS",
-    "writeset size": "raise wsrep_max_ws_size on all nodes",
+    "writeset size|replication fragment": "raise wsrep_max_ws_size on all nodes to six times --max-request-bytes",
+    "wsrep_max_ws_rows": "set wsrep_max_ws_rows to 0 on all nodes",
 }
 # A server is read-only if any of these variables is on. The readers of Amazon Aurora set innodb_read_only.
 _READ_ONLY = ("read_only", "innodb_read_only", "transaction_read_only", "tx_read_only")
@@ -76,6 +78,14 @@ def number_of(error: BaseException | None) -> int:
         return 0
     number = error.args[0]
     return number if isinstance(number, int) else 0
+
+
+def is_aborted(error: BaseException) -> bool:
+    """Whether this error of a backend means that the server has ended a transaction in favour of another one.
+
+    Galera does so even with a reader, whenever a table is rebuilt or altered on any node.
+    """
+    return number_of(getattr(error.__cause__, "orig", None)) == _DEADLOCK
 
 
 def advice_for(number: int, message: str) -> str:

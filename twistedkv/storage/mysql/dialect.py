@@ -7,6 +7,7 @@ import re
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import replace
+from functools import partial
 from hashlib import sha256
 from threading import Lock
 from time import monotonic
@@ -23,9 +24,12 @@ from twisted.logger import Logger
 from twistedkv.errors import MustStopError
 from twistedkv.storage.backend import BackendError, DatabaseInUseError, DatabaseUnavailableError, Size
 from twistedkv.storage.mysql import advice
+from twistedkv.storage.mysql.limits import FIT_FRAGMENTS, ServerLimits, query_of_limits
+from twistedkv.storage.mysql.rebuilding import rows_of, try_to_rebuild
 from twistedkv.storage.mysql.url import MySQLURL
 from twistedkv.storage.mysql.views import MySQLExpressions
 from twistedkv.storage.sql.dialect import IN_USE, Dialect, constant
+from twistedkv.storage.sql.patience import Patience
 from twistedkv.storage.sql.schema import HEAD_BYTES, STATE, key_revisions, log_metadata, metadata, view_queries
 
 if TYPE_CHECKING:
@@ -119,6 +123,8 @@ class MySQL(Dialect):
         self._size_bytes = 0
         self._measure_at = 0  # of the session's sent_bytes
         self._to_defragment: list[Table] = []
+        self._patience = Patience()
+        self._limits = ServerLimits()
 
     def engine(self) -> Engine:
         self._had_lock = False
@@ -228,10 +234,21 @@ class MySQL(Dialect):
             reason = "another session has the lock of this member" if self._had_lock else IN_USE
             raise DatabaseInUseError(f"{self.display_url}: {reason}")
         self._had_lock, self._ends_if_silent, self._measure_at = True, False, 0
+        self._follow_limits(connection, connection.execute)
         unsafe = f"SELECT table_name {_TABLES} AND engine <> 'InnoDB' AND table_name IN %s"
         if names := connection.execute(unsafe, list(metadata.tables)):
             statements = "; ".join(f"ALTER TABLE {name} ENGINE = InnoDB" for (name,) in names)
             raise BackendError(f"{self.display_url}: tables without transactions can lose writes; run {statements}")
+
+    def _follow_limits(self, session: Session, execute: Callable[[str], Sequence[Any]]) -> None:
+        is_galera = advice.is_galera(session.settings)
+        (limits,) = execute(query_of_limits(is_galera))
+        self._limits = ServerLimits(*limits)
+        if is_galera:
+            execute(FIT_FRAGMENTS)
+
+    def size_refusal(self, size_bytes: int) -> str:
+        return self._limits.refusal(size_bytes)
 
     def begin_session(self, connection: Session, lock: str, wait_s: float) -> bool:
         """Acquire the lock for this purpose, until the session ends. Returns whether that succeeded in time."""
@@ -316,9 +333,9 @@ class MySQL(Dialect):
             yield
         finally:
             if self.is_galera:
-                with suppress(SQLAlchemyError):  # a new connection has the default anyway
+                with suppress(SQLAlchemyError):  # a new connection has the setting anyway
                     connection.rollback()
-                    connection.exec_driver_sql("SET SESSION wsrep_trx_fragment_size = 0")
+                    connection.exec_driver_sql(FIT_FRAGMENTS)
 
     def stored_bytes(self, connection: Connection) -> int:
         query = f"SELECT SUM(data_length + index_length) {_TABLES} AND table_name IN %s"
@@ -327,7 +344,9 @@ class MySQL(Dialect):
     def size(self, connection: Connection) -> Size:
         # A running member asks every second. The server has no other way to notice soon that its machine is gone.
         session: Any = connection.connection.driver_connection
-        connection.exec_driver_sql("DO 0" if self._ends_if_silent else f"SET SESSION wait_timeout = {STATE_SILENCE_S}")
+        if not self._ends_if_silent:
+            connection.exec_driver_sql(f"SET SESSION wait_timeout = {STATE_SILENCE_S}")
+        self._follow_limits(session, partial(rows_of, connection))
         self._ends_if_silent = True
         if self._owner is not None and not self._owner.is_kept(connection):
             connection.invalidate()  # the next one has to claim the row, and finds out whether the data has changed
@@ -346,12 +365,8 @@ class MySQL(Dialect):
     def defragment(self, connection: Connection) -> bool:
         *rest, table = self._to_defragment or STATE
         self._to_defragment, self._measure_at = [], 0
-        for *_, kind, message in connection.exec_driver_sql(f"OPTIMIZE TABLE {table.name}").all():
-            if kind.lower() == "error":
-                raise BackendError(
-                    f"{self.display_url}: cannot defragment table {table.name}: {message}; end the transactions of "
-                    "other sessions, check the room on the server's disk, and try again"
-                )
+        if not try_to_rebuild(connection, table.name, self._patience):
+            rest.append(table)
         self._to_defragment = rest
         return not rest
 

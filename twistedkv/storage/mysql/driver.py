@@ -12,6 +12,7 @@ from pymysql import Error as Error
 from pymysql import OperationalError as OperationalError
 from pymysql.connections import Connection
 
+from twistedkv.storage.mysql.limits import MAX_PACKET_BYTES, TooLargeError, run_in_pieces
 from twistedkv.storage.mysql.url import MySQLURL
 
 CONNECT_S = 3  # for each server in the URL
@@ -74,8 +75,13 @@ class Session(Connection):
             return list(cursor.fetchall())
 
     def query(self, sql: str, unbuffered: bool = False) -> Any:
-        if len(sql) >= int(self.settings.get("max_allowed_packet", 1 << 30)) - 1:  # the server would only disconnect
-            raise OperationalError(1153, f"a statement of {len(sql)} bytes is too large for the server")
+        packet_bytes = int(self.settings.get("max_allowed_packet", MAX_PACKET_BYTES))
+        if len(sql) >= packet_bytes - 1:  # the server would only disconnect
+            text = sql if isinstance(sql, str) else sql.decode()
+            try:
+                return run_in_pieces(text, packet_bytes, self.query)
+            except TooLargeError as error:
+                raise OperationalError(1153, f"a value is too large: {error}") from None
         self.sent_bytes += 0 if sql[:6] == "SELECT" else len(sql)  # executemany() passes bytes
         return super().query(sql, unbuffered)
 

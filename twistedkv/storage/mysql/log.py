@@ -37,7 +37,7 @@ _NOT_INNODB: Final = (
     "SELECT table_name FROM information_schema.tables"
     " WHERE table_schema = DATABASE() AND engine <> 'InnoDB' AND table_name IN %s"
 )
-_REJECTED: Final = (*DISK_FULL, 1153, 1205, 1213)  # also: too large, a lock's timeout, a deadlock
+_REJECTED: Final = (*DISK_FULL, 1205, 1213)  # also: a lock's timeout, a deadlock
 _NO_SUCH_SESSION: Final = 1094
 _NO_PRIVILEGE: Final = (1095, 1227)
 

@@ -52,9 +52,11 @@ from twistedkv.storage.postgresql.advice import with_advice
 from twistedkv.storage.postgresql.binarycopy import copied
 from twistedkv.storage.postgresql.copies import allow_copies
 from twistedkv.storage.postgresql.locks import ADVISORY_LOCK, keys_of
+from twistedkv.storage.postgresql.rebuilding import in_use_error, is_free
 from twistedkv.storage.postgresql.url import LOCATION
 from twistedkv.storage.postgresql.views import PostgreSQLExpressions
 from twistedkv.storage.sql.dialect import IN_USE, Query, SeekingDialect, constant
+from twistedkv.storage.sql.patience import Patience
 from twistedkv.storage.sql.schema import (
     DELETED,
     HEAD_BYTES,
@@ -178,6 +180,7 @@ class PostgreSQL(SeekingDialect):
         self._sessions: WeakSet[DriverConnection] = WeakSet()
         self._sessions_lock = Lock()
         self._to_defragment: list[str] = []
+        self._patience = Patience()
         self._erased_at = ""  # a transaction after the last deletion, while erase() waits for older ones
 
     def engine_with(
@@ -429,13 +432,20 @@ class PostgreSQL(SeekingDialect):
             self._erased_at, self._to_defragment = "", [*log_tables, *metadata.tables]
         table = self._to_defragment[-1]
         is_done = self.defragment(connection)
-        connection.exec_driver_sql(f'ANALYZE "{table}"')  # the statistics have samples of the values
+        if table not in self._to_defragment:
+            connection.exec_driver_sql(f'ANALYZE "{table}"')  # the statistics have samples of the values
         return is_done
 
     def defragment(self, connection: Connection) -> bool:
         if not self._to_defragment:
             self._to_defragment = [table.name for table in metadata.sorted_tables]
         table = self._to_defragment[-1]
+        try:
+            if not is_free(connection, table, self._patience):
+                return False
+        except BackendError:
+            self._to_defragment.clear()
+            raise
         connection.exec_driver_sql(_limit_waiting(WHOLE_TABLE_WAIT_S))
         session: Any = connection.connection.driver_connection
         file = f"SELECT pg_relation_filenode('\"{table}\"')"
@@ -446,10 +456,7 @@ class PostgreSQL(SeekingDialect):
             self._to_defragment.clear()
             if not _is_lock_timeout(error.orig):
                 raise
-            raise BackendError(
-                f"{self.display_url}: cannot defragment table {table} while other sessions use it"
-                f"{_users_of(connection, table)}; end their transactions and try again"
-            ) from error
+            raise in_use_error(connection, table) from error
         finally:
             with suppress(SQLAlchemyError):  # a new connection has the setting anyway
                 connection.exec_driver_sql(_limit_waiting(TABLE_WAIT_S))
@@ -525,15 +532,3 @@ def _limit_waiting(wait_s: float, scope: str = "SESSION") -> str:
 
 def _is_lock_timeout(error: object) -> bool:
     return getattr(error, "sqlstate", None) == LOCK_NOT_AVAILABLE
-
-
-def _users_of(connection: Connection, table: str) -> str:
-    """The other sessions that have locked ``table``, for an error message."""
-    found = connection.exec_driver_sql(
-        "SELECT DISTINCT a.pid, coalesce(a.usename, a.backend_type), a.application_name"
-        " FROM pg_locks l JOIN pg_stat_activity a USING (pid)"
-        " WHERE l.granted AND l.relation = %s::regclass AND a.pid <> pg_backend_pid() ORDER BY a.pid",
-        (f'"{table}"',),
-    ).fetchall()
-    sessions = ", ".join(f"process {pid} ({user}{', ' if program else ''}{program})" for pid, user, program in found)
-    return f": {sessions}" if sessions else ""

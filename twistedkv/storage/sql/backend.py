@@ -89,6 +89,7 @@ class SQLBackend:
         self.takes_lazy_batches = True
         self.wal_location = wal_location
         self.use_password_command = dialect.use_password_command if dialect.is_remote else None
+        self.size_refusal = dialect.size_refusal
         self.files = dialect.files
         self.recreate_tables = partial(recreate_tables, dialect) if dialect.is_remote else None
         self._dialect = dialect

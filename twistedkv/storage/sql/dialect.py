@@ -46,7 +46,8 @@ from twistedkv.storage.backend import (
     UnreadableError,
 )
 from twistedkv.storage.keyring import Keyring
-from twistedkv.storage.sql.passwords import run_password_command
+from twistedkv.storage.sql.attempts import Attempts
+from twistedkv.storage.sql.passwords import PasswordCommand, shared_command
 from twistedkv.storage.sql.views.expressions import Expressions
 from twistedkv.storage.wal.format import Recovered
 
@@ -78,11 +79,11 @@ class Dialect(ABC):
         self.url = url
         self.display_url = url.render_as_string(hide_password=True)  # for messages
         self._interrupted = Event()
-        self._password_command = ""
+        self._passwords: PasswordCommand | None = None
 
     def use_password_command(self, command: str) -> None:
-        """Run this command for each new connection, and pass its output to the driver as ``password``."""
-        self._password_command = command
+        """Pass a recent output of this command to the driver as ``password``, for each new connection."""
+        self._passwords = shared_command(command)
 
     def fresh_password(self) -> str | None:
         """The output of the password command; None without a command. Blocks.
@@ -91,7 +92,7 @@ class Dialect(ABC):
             DatabaseUnavailableError: the command has failed.
         """
         try:
-            return run_password_command(self._password_command, self._interrupted) if self._password_command else None
+            return self._passwords.password(self._interrupted) if self._passwords else None
         except ValueError as error:
             reason = f"the password command {error}; run it yourself to see why, and note that it gets no shell"
             raise DatabaseUnavailableError(f"{self.display_url}: {reason}") from None
@@ -130,6 +131,8 @@ class Dialect(ABC):
             hide_parameters=True,  # keep users' data out of error messages
             execution_options={"display_url": self.display_url, "twistedkv": self},  # see schema.dialect_of()
         )
+        if self.is_remote:
+            Attempts(self._passwords).watch(engine)
         event.listen(engine, "do_connect", self._add_password)
         event.listen(engine, "connect", connected)
         return engine
@@ -141,6 +144,7 @@ class Dialect(ABC):
     has_transactional_ddl = True  # if not, a start completes the tables that an interrupted one has left
     is_remote = False  # whether a server has the database, which may lose what was written while the member runs
     max_key_bytes = 1 << 30  # of a record; longer ones cannot be in an index
+    max_value_bytes = 500_000_000  # PostgreSQL's messages and dumps have up to 1 GB, with two digits for each byte
     head_bytes: int | None = None  # how much of a key the index of key_revisions has; None for all of it
     views: Expressions | None = Expressions()  # None for a database without views
     files: DatabaseFiles | None = None  # if the member itself has the files of the database
@@ -210,6 +214,12 @@ class Dialect(ABC):
         Returns False and does nothing if that is no faster than a query for the rows.
         """
         return False
+
+    def size_refusal(self, size_bytes: int) -> str:
+        """See :class:`~twistedkv.storage.capabilities.Capabilities`."""
+        if size_bytes <= self.max_value_bytes:
+            return ""
+        return f"the database stores at most {self.max_value_bytes} bytes; set --max-request-bytes to that or less"
 
     def column_type(self, column: Column[Any]) -> TypeEngine[Any]:
         """The type to create a column with. Bytes must have room for several MiB, and must be compared bytewise."""

@@ -4,12 +4,103 @@ from __future__ import annotations
 
 import shlex
 import subprocess
-from threading import Event
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from functools import lru_cache
+from math import inf
+from threading import Event, Lock
+from time import monotonic
 from typing import Final
 
 from twistedkv.waiting.commands import run_command
 
 TIMEOUT_S: Final = 10.0
+# How long the result of a run is used again, by the number of runs in a row. The last value holds for all later ones.
+KEEP_S: Final = (1.0, 2.0, 4.0, 5.0)
+RETRY_S: Final = (0.0, 0.0, 1.0, 2.0, 4.0, 5.0)  # if the command has failed, or the server has rejected the password
+QUIET_S: Final = 15.0  # after this time without a run, the counting begins again
+
+_CHECK_S: Final = 0.1  # a thread that waits for another one's run notices an interruption after this time
+
+
+@dataclass(kw_only=True)
+class _Result:
+    """What a run of the command has given."""
+
+    password: str = ""
+    failure: str = ""  # why there is no password
+    ended_s: float = -inf
+    expires_s: float = -inf
+    is_bad: bool = False  # the run has failed, or the server has rejected the password
+
+
+class PasswordCommand:
+    """A command that often calls a cloud's service, and so must not run for each attempt to connect. Thread-safe.
+
+    Args:
+        now_s: a monotonic clock.
+    """
+
+    def __init__(self, command: str, now_s: Callable[[], float] = monotonic) -> None:
+        self._command = command
+        self._now_s = now_s
+        self._running = Lock()
+        self._last = _Result()
+        self._runs = 0  # in a row, before the last one
+        self._bad_runs = 0  # the same for those with a bad result
+
+    def password(self, interrupted: Event) -> str:
+        """A recent output of the command. Blocks while the command runs, also if another thread has started it.
+
+        Raises:
+            ValueError: see :func:`run_password_command`.
+        """
+        asked_s = self._now_s()
+        while not self._running.acquire(timeout=_CHECK_S):
+            if interrupted.is_set():
+                raise ValueError("was interrupted")
+        try:
+            if asked_s >= self._last.expires_s:  # so all who have waited for a run share its result
+                self._run(interrupted)
+            result = self._last
+        finally:
+            self._running.release()
+        if result.failure:
+            raise ValueError(result.failure)
+        return result.password
+
+    def note_rejection(self) -> None:
+        """The server has refused a login, so get another password as soon as :data:`RETRY_S` allows."""
+        result = self._last
+        result.is_bad = True
+        result.expires_s = min(result.expires_s, result.ended_s + _step(RETRY_S, self._bad_runs))
+
+    def _run(self, interrupted: Event) -> None:
+        is_in_a_row = self._now_s() - self._last.ended_s < QUIET_S
+        result = _Result()
+        try:
+            result.password = run_password_command(self._command, interrupted)
+        except ValueError as error:
+            if interrupted.is_set():  # that says nothing about the command
+                raise
+            result.failure = str(error)
+            result.is_bad = True
+        self._runs = self._runs + 1 if is_in_a_row else 0
+        self._bad_runs = self._bad_runs + 1 if is_in_a_row and self._last.is_bad else 0
+        kept_s = _step(RETRY_S, self._bad_runs) if result.is_bad else _step(KEEP_S, self._runs)
+        result.ended_s = self._now_s()
+        result.expires_s = result.ended_s + kept_s
+        self._last = result
+
+
+@lru_cache(maxsize=16)
+def shared_command(command: str) -> PasswordCommand:
+    """The one object for this command, which all sessions of the process use."""
+    return PasswordCommand(command)
+
+
+def _step(steps_s: Sequence[float], count: int) -> float:
+    return steps_s[min(count, len(steps_s) - 1)]
 
 
 def run_password_command(command: str, interrupted: Event, is_one_line: bool = True) -> str:

@@ -32,6 +32,7 @@ from twistedkv.server.core import proposals
 from twistedkv.server.core.proposals import Proposals
 from twistedkv.server.ids import RequestIds
 from twistedkv.server.metrics.metrics import Metrics
+from twistedkv.server.persistence.sizelimit import SizeLimit
 from twistedkv.server.waiters import RequestWaiters, Waiter
 from twistedkv.state.cluster.members import MemberInfo, Membership
 from twistedkv.state.v2.requests import decode_entry
@@ -86,6 +87,7 @@ class ProposalsCase(SynchronousTestCase):
             timeout_s=TIMEOUT_S,
             election_s=ELECTION_S,
             limit_bytes=1000,
+            database_limit=SizeLimit(lambda size_bytes: "", self.clock),
             metrics=self.metrics,
             wake=self.wake,
             v2_refusal=lambda: self.v2_refusal,

@@ -1,0 +1,75 @@
+"""Rebuilds a table to free its unused space, unless another session has an open transaction on it."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Any, Final
+
+from sqlalchemy import Connection
+from sqlalchemy.exc import DBAPIError, SQLAlchemyError
+
+from twistedkv.storage.backend import BackendError
+from twistedkv.storage.mysql.advice import number_of
+from twistedkv.storage.sql.patience import Patience
+from twistedkv.storage.sql.schema import dialect_of
+
+PROBE_S: Final = 0.1  # how long MariaDB waits for the table before the rebuilding begins
+LOCK_WAIT_S: Final = 1  # at the beginning and the end of the rebuilding; MySQL has no shorter limit
+
+_TIMED_OUT: Final = (1205, 1969)  # the wait for a lock, or the statement
+_NO_PRIVILEGE: Final = (1044, 1142)
+_LOCK_TIMEOUT: Final = "Lock wait timeout"  # OPTIMIZE reports its errors as rows, without their numbers
+
+
+def try_to_rebuild(connection: Connection, table: str, patience: Patience) -> bool:
+    """Take one step. Returns whether the table is rebuilt; if not, it is in use, and the caller should call again.
+
+    Raises:
+        BackendError: the table has been in use for too long, or the server has failed.
+    """
+    if patience.is_pausing():
+        return False
+    errors = [_LOCK_TIMEOUT] if _is_in_use(connection, table) else _optimize(connection, table)
+    if any(_LOCK_TIMEOUT in error for error in errors):
+        if patience.note_in_use():
+            return False
+        reason = " while other sessions use it; end their transactions and try again"
+    else:
+        patience.reset()
+        if not errors:
+            return True
+        reason = f": {errors[0]}; check the room on the server's disk, end other sessions' transactions, and try again"
+    raise BackendError(f"{dialect_of(connection).display_url}: cannot defragment table {table}{reason}")
+
+
+def rows_of(connection: Connection, statement: str) -> list[Any]:
+    """Run a statement, and return its rows if it has any."""
+    result = connection.exec_driver_sql(statement)
+    return list(result) if result.returns_rows else []
+
+
+def _is_in_use(connection: Connection, table: str) -> bool:
+    """Whether a short wait for the table fails. False if there is no way to find out."""
+    if not getattr(connection.dialect, "is_mariadb", False):
+        return False
+    try:
+        connection.exec_driver_sql(f"SET STATEMENT max_statement_time = {PROBE_S} FOR LOCK TABLES {table} WRITE")
+    except DBAPIError as error:
+        number = number_of(error.orig)
+        if number not in (*_TIMED_OUT, *_NO_PRIVILEGE):
+            raise
+        return number in _TIMED_OUT
+    connection.exec_driver_sql("UNLOCK TABLES")
+    return False
+
+
+def _optimize(connection: Connection, table: str) -> list[str]:
+    """Rebuild the table, and return the server's errors."""
+    usual_s = connection.exec_driver_sql("SELECT @@lock_wait_timeout").scalar_one()
+    connection.exec_driver_sql(f"SET SESSION lock_wait_timeout = {LOCK_WAIT_S}")
+    try:
+        rows = rows_of(connection, f"OPTIMIZE TABLE {table}")
+    finally:
+        with suppress(SQLAlchemyError):  # a new connection has the setting anyway
+            connection.exec_driver_sql(f"SET SESSION lock_wait_timeout = {usual_s}")
+    return [row.Msg_text for row in rows if row.Msg_type.lower() == "error"]

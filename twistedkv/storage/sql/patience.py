@@ -1,0 +1,44 @@
+"""Waits for other sessions to release a table that is to be rebuilt, without waiting in the server.
+
+A statement that waits for a whole table holds up the member's session, and every later statement on that table.
+"""
+
+from __future__ import annotations
+
+from threading import Event
+from time import monotonic
+from typing import Final
+
+PATIENCE_S: Final = 5.0  # for a table that is in use; then the rebuilding fails
+PAUSE_S: Final = 1.0  # between two attempts
+STEP_S: Final = 0.02  # a step without an attempt takes this long, because its caller may call again at once
+
+
+class Patience:
+    """When to try again, and when to give up. The member does its other work between the steps."""
+
+    def __init__(self) -> None:
+        self._first_s: float | None = None  # when the first and the last attempt have found the table in use
+        self._last_s = 0.0
+
+    def is_pausing(self) -> bool:
+        """Whether this step should make no attempt."""
+        if self._first_s is None or monotonic() - self._last_s >= PAUSE_S:
+            return False
+        Event().wait(STEP_S)
+        return True
+
+    def note_in_use(self) -> bool:
+        """An attempt has found the table in use. Returns whether to try again."""
+        now_s = monotonic()
+        if self._first_s is None or now_s - self._last_s > PAUSE_S + PATIENCE_S:  # or the last caller has given up
+            self._first_s = now_s
+        self._last_s = now_s
+        if now_s - self._first_s < PATIENCE_S:
+            return True
+        self.reset()
+        return False
+
+    def reset(self) -> None:
+        """Begin again with the next table."""
+        self._first_s = None
