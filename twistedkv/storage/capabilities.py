@@ -58,6 +58,9 @@ class Capabilities(NamedTuple):
     # Makes a closed database usable again that is too damaged for open() or replace(). It may lose all data.
     recreate_tables: Annotated[Callable[[], None] | None, Exposes.NOTHING] = None
 
+    # Whether several servers of the database accept writes, while this member goes on. It is called on another thread.
+    has_several_primaries: Annotated[Callable[[], bool], Exposes.NOTHING] = lambda: False
+
     @classmethod
     def of(cls, backend: Backend) -> Capabilities:
         """The capabilities that ``backend`` declares, and the defaults for the others."""

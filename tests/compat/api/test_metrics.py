@@ -32,6 +32,7 @@ OWN = {  # without TLS and peers
     "twistedkv_reactor_slow_turns_total",
     "twistedkv_reactor_turn_duration_seconds",
     "twistedkv_storage_accepts_changes",
+    "twistedkv_storage_several_primaries",
     "twistedkv_stuck_seconds",
 }
 NOT_OURS = {  # beginning of the names: why we do not have them

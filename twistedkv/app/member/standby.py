@@ -162,6 +162,7 @@ class Standby:
         self._clock = clock
         self._on_waiting = on_waiting
         self._state = StandbyState.STARTING
+        self._logged = ""  # the last reason for waiting
         self._free_checks = 0  # consecutive checks in which no process had locked the WAL
 
     @property
@@ -173,7 +174,7 @@ class Standby:
         """Return when this process must serve the member."""
         self._worker.start()
         try:
-            while not await self._may_take_over():
+            while not (await self._may_take_over() and await self._is_still_free()):
                 await deferLater(self._clock, CHECK_INTERVAL_S)
         finally:
             await self._worker.run(self._monitor.close)
@@ -201,9 +202,17 @@ class Standby:
             self._enter(StandbyState.WAITING, "another process has locked the database of this member")
         return self._free_checks >= RECONNECT_CHECKS
 
+    async def _is_still_free(self) -> bool:
+        """Check once more with a new session, because another server may have become a primary since the last one."""
+        if self._state is StandbyState.STARTING:
+            return True  # the session is new
+        await self._worker.run(self._monitor.close)
+        return await self._may_take_over()
+
     def _enter(self, state: StandbyState, reason: str) -> None:
         former, self._state = self._state, state
-        if former is not state:
+        if reason != self._logged:
+            self._logged = reason
             _log.info("waiting: {reason}", reason=reason)
         if former is StandbyState.STARTING:
             self._on_waiting()

@@ -62,6 +62,7 @@ class MemberDatabase:
 
     def __post_init__(self) -> None:
         self.is_remote = Capabilities.of(self.backend).is_remote
+        self.has_several_primaries = Capabilities.of(self.backend).has_several_primaries
         self._store = self.applier.store
         self._v2 = self.applier.v2
         self._reported_rows = self._reported_bytes = 0  # part of the store's batch reported to the write-behind

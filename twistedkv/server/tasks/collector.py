@@ -31,6 +31,7 @@ class MemberMetrics(Collector):
         watchdog = member.watchdog
         hangs = watchdog.is_stuck and not installer.busy
         writable = not (hangs or wal.writer.failure or database.failure or database.stalled_s)
+        is_split = database.has_several_primaries()
         store, lessor, counts = applier.store, applier.lessor, applier.executor.counts
         hub, leases, reads, size = requests.hub, requests.leases, requests.reads, requests.quota.size
         retention = member.config.auto_compaction_retention
@@ -48,6 +49,7 @@ class MemberMetrics(Collector):
             ("etcd_mvcc_db_total_size_in_use_in_bytes", "Bytes of the database that are in use.", size.in_use),
             ("etcd_mvcc_db_open_read_transactions", "Database reads in progress.", database.open_reads),
             ("twistedkv_storage_accepts_changes", "0 while the WAL or the database cannot be written.", writable),
+            ("twistedkv_storage_several_primaries", "1 while several database servers are writable.", is_split),
             ("twistedkv_stuck_seconds", "For how long this member could not write or apply.", watchdog.stuck_s),
             ("twistedkv_raft_log_bytes", "Size of the Raft log in memory.", wal.node.log.size_bytes),
             ("twistedkv_raft_backlog_bytes", "Size of the entries that are not applied yet.", wal.node.backlog_bytes),

@@ -26,11 +26,13 @@ from twistedkv.storage.mysql import advice
 from twistedkv.storage.mysql.url import MySQLURL
 from twistedkv.storage.mysql.views import MySQLExpressions
 from twistedkv.storage.sql.dialect import IN_USE, Dialect, constant
+from twistedkv.storage.sql.primaries import WATCH_S, Primaries
 from twistedkv.storage.sql.schema import HEAD_BYTES, STATE, key_revisions, log_metadata, metadata, view_queries
 
 if TYPE_CHECKING:
     from twistedkv.storage.mysql.driver import Session
     from twistedkv.storage.mysql.owner import Owner
+    from twistedkv.storage.mysql.roles import Heartbeat, MySQLHosts
 
 STATE_LOCK = "state"  # see lock_name()
 LOCK_WAIT_S = 20.0  # longer than a lost member keeps its lock or its row
@@ -84,7 +86,7 @@ class ReplacedError(MustStopError):
 
 
 class MySQL(Dialect):
-    """The first server in the URL that accepts writes, through PyMySQL.
+    """The server in the URL that accepts writes, through PyMySQL.
 
     An index can have 3,072 bytes, so ``key_revisions`` has the head and a hash in place of a long key.
 
@@ -109,6 +111,10 @@ class MySQL(Dialect):
         self.is_galera = False  # known after the first connection
         self._lock_wait_s = lock_wait_s
         self._servers = list(location.servers)  # the one that answered last comes first
+        self._primaries = Primaries(self.display_url, self._interrupted)
+        self._heartbeats: dict[str, Heartbeat] = {}
+        self._ask_replica_at_s = 0.0
+        self._is_replica = False
         self._sessions: WeakSet[Session] = WeakSet()
         self._sessions_lock = Lock()
         self._process = uuid4().hex
@@ -159,7 +165,11 @@ class MySQL(Dialect):
 
         location = replace(self.location, password=password or self.fresh_password() or self.location.password)
         errors: list[Exception] = []
-        for server in (servers := self._servers):
+        servers = self._servers
+        if writes and len(location.servers) > 1:
+            hosts = self._hosts(location.password)
+            servers = [hosts.servers[self._primaries.choose(hosts)]]
+        for server in servers:
             if errors and self._interrupted.is_set():
                 break
             session = Session(location, *server, client_flag)
@@ -172,22 +182,63 @@ class MySQL(Dialect):
                     raise
                 errors.append(error)
             else:
-                self._servers = [server, *(other for other in servers if other != server)]
+                self._servers = [server, *(other for other in self._servers if other != server)]
+                if writes:
+                    self._primaries.add(session, str(server))
                 return session
         raise min(errors, key=lambda error: advice.number_of(error) in (2003, 2013))
 
+    def _hosts(self, password: str) -> MySQLHosts:
+        from twistedkv.storage.mysql.roles import MySQLHosts  # needs the driver
+
+        return MySQLHosts(replace(self.location, password=password), self.lock_name(STATE_LOCK), self._heartbeats)
+
+    def check_role(self, connection: Connection) -> None:
+        from twistedkv.storage.mysql.roles import change_of_role  # needs the driver
+
+        session: Any = connection.connection.driver_connection
+        try:
+            reason = change_of_role(session)
+            self._warn_of_replica(session)
+        except session.Error as error:  # SQLAlchemy does not see it
+            connection.invalidate()
+            raise DBAPIError(None, None, error) from error
+        if reason:
+            self._primaries.leave(reason)
+            connection.invalidate()
+            raise DatabaseUnavailableError(f"{self.display_url}: {reason}")
+        if len(self.location.servers) > 1:
+            self._primaries.watch(lambda: self._hosts(self.fresh_password() or self.location.password))
+
+    def _warn_of_replica(self, session: Session) -> None:
+        from twistedkv.storage.mysql.roles import is_replica  # needs the driver
+
+        if monotonic() < self._ask_replica_at_s:
+            return
+        self._ask_replica_at_s = monotonic() + WATCH_S
+        was_replica, self._is_replica = self._is_replica, is_replica(session, session.settings)
+        if self._is_replica and not was_replica:  # no refusal, because two servers may replicate from each other
+            _log.warn(
+                "{database}: the server is a replica, but is writable; unless its source also replicates from it, the "
+                "source lacks this member's writes: set read_only on the replica, and name the source in --storage",
+                database=self.display_url,
+            )
+
+    def has_several_primaries(self) -> bool:
+        return self._primaries.are_several
+
     def _configure(self, session: Session, writes: bool) -> None:
         from twistedkv.storage.mysql.driver import OperationalError
+        from twistedkv.storage.mysql.roles import read_settings
 
-        settings = dict(session.execute("SHOW GLOBAL VARIABLES WHERE variable_name IN %s", advice.SETTINGS))
+        settings = read_settings(session, advice.SETTINGS)
         session.settings, is_galera = settings, advice.is_galera(settings)
-        if is_galera:  # SHOW may cut it off
-            settings["wsrep_provider_options"] = session.execute("SELECT @@wsrep_provider_options")[0][0] or ""
         if writes:
             if advice.is_read_only(settings):
                 raise OperationalError(1290, "the server is read-only")
             for reason in advice.refusals(settings):
-                raise BackendError(f"{self.display_url}: {reason}")
+                # A running member waits until the setting is changed back.
+                raise (DatabaseUnavailableError if self._had_lock else BackendError)(f"{self.display_url}: {reason}")
             for risk in sorted(set(advice.risks(settings)) - self._warned):
                 self._warned.add(risk)
                 _log.warn("{database}: {risk}", database=self.display_url, risk=risk)
@@ -228,6 +279,7 @@ class MySQL(Dialect):
             reason = "another session has the lock of this member" if self._had_lock else IN_USE
             raise DatabaseInUseError(f"{self.display_url}: {reason}")
         self._had_lock, self._ends_if_silent, self._measure_at = True, False, 0
+        self._primaries.begin_serving()
         unsafe = f"SELECT table_name {_TABLES} AND engine <> 'InnoDB' AND table_name IN %s"
         if names := connection.execute(unsafe, list(metadata.tables)):
             statements = "; ".join(f"ALTER TABLE {name} ENGINE = InnoDB" for (name,) in names)
@@ -329,6 +381,7 @@ class MySQL(Dialect):
         session: Any = connection.connection.driver_connection
         connection.exec_driver_sql("DO 0" if self._ends_if_silent else f"SET SESSION wait_timeout = {STATE_SILENCE_S}")
         self._ends_if_silent = True
+        self.check_role(connection)
         if self._owner is not None and not self._owner.is_kept(connection):
             connection.invalidate()  # the next one has to claim the row, and finds out whether the data has changed
             raise DatabaseInUseError(f"{self.display_url}: another process has taken over this database")

@@ -79,6 +79,11 @@ class Session(Connection):
         self.sent_bytes += 0 if sql[:6] == "SELECT" else len(sql)  # executemany() passes bytes
         return super().query(sql, unbuffered)
 
+    @property
+    def closed(self) -> bool:
+        """Whether the connection has ended."""
+        return not self.open
+
     def abort(self) -> None:
         """Make the current and all later calls fail. May be called on any thread."""
         with self._closing, suppress(OSError, TypeError):  # it is closed already

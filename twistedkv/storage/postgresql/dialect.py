@@ -52,6 +52,7 @@ from twistedkv.storage.postgresql.advice import with_advice
 from twistedkv.storage.postgresql.binarycopy import copied
 from twistedkv.storage.postgresql.copies import allow_copies
 from twistedkv.storage.postgresql.locks import ADVISORY_LOCK, keys_of
+from twistedkv.storage.postgresql.servers import Servers
 from twistedkv.storage.postgresql.url import LOCATION
 from twistedkv.storage.postgresql.views import PostgreSQLExpressions
 from twistedkv.storage.sql.dialect import IN_USE, Query, SeekingDialect, constant
@@ -177,6 +178,7 @@ class PostgreSQL(SeekingDialect):
         self._ends_if_silent = False  # _END_IF_SILENT was run in it
         self._sessions: WeakSet[DriverConnection] = WeakSet()
         self._sessions_lock = Lock()
+        self._servers = Servers(self.display_url, self._interrupted, self.fresh_password)
         self._to_defragment: list[str] = []
         self._erased_at = ""  # a transaction after the last deletion, while erase() waits for older ones
 
@@ -194,7 +196,7 @@ class PostgreSQL(SeekingDialect):
         if not self._interrupted.is_set():
             parameters = libpq.complete(parameters)
             self._user = parameters.get("user", self._user)
-            session = libpq.connect(parameters, context)
+            session = self._servers.connect(parameters, context)
             with self._sessions_lock:
                 self._sessions.add(session)  # before the first query, which a pooler may keep waiting
             imitation = None if self._interrupted.is_set() else session.imitation()
@@ -207,6 +209,12 @@ class PostgreSQL(SeekingDialect):
                     "use PostgreSQL, MySQL or MariaDB"
                 )
         raise DatabaseUnavailableError(f"{self.display_url}: connection refused, because this member is stopping")
+
+    def check_role(self, connection: Connection) -> None:
+        self._servers.check_role(connection)
+
+    def has_several_primaries(self) -> bool:
+        return self._servers.primaries.are_several
 
     def interrupt(self) -> None:
         """Also end all connections, even those whose server does not answer, and allow no new ones."""
@@ -230,6 +238,7 @@ class PostgreSQL(SeekingDialect):
             reason = "another session still has the lock of this member" if had_lock else IN_USE
             raise DatabaseInUseError(f"{self.display_url}: {reason}")
         self._locked, self._ends_if_silent = connection, False
+        self._servers.primaries.begin_serving()
         connection.execute(_FOLLOW_INDEXES)
         connection.execute("SET work_mem = '4MB'")  # the default; with much less, a compaction takes quadratic time
         if not had_lock and (elsewhere := connection.execute(_OTHER_SCHEMA).fetchone()):
@@ -416,6 +425,7 @@ class PostgreSQL(SeekingDialect):
         if not self._ends_if_silent:  # size() is only called once the member has started
             connection.exec_driver_sql(_END_IF_SILENT, (f"{STATE_SILENCE_S}s",))
             self._ends_if_silent = True
+        self.check_role(connection)
         # PostgreSQL reuses the space of deleted rows, but counting it would require reading every page.
         total = self.stored_bytes(connection)
         return Size(total, total)

@@ -90,6 +90,7 @@ class SQLBackend:
         self.wal_location = wal_location
         self.use_password_command = dialect.use_password_command if dialect.is_remote else None
         self.files = dialect.files
+        self.has_several_primaries = dialect.has_several_primaries
         self.recreate_tables = partial(recreate_tables, dialect) if dialect.is_remote else None
         self._dialect = dialect
         self._gaps = Gaps(lambda: self.records(Bucket.META))

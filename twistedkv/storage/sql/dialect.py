@@ -160,6 +160,17 @@ class Dialect(ABC):
         yield
         connection.commit()
 
+    def check_role(self, connection: Connection) -> None:  # noqa: B027
+        """Check that this process may still write to the server of this connection. Called about once a second.
+
+        Raises:
+            BackendError: it may not, and must connect again.
+        """
+
+    def has_several_primaries(self) -> bool:
+        """See :class:`~twistedkv.storage.capabilities.Capabilities`."""
+        return False
+
     def interrupt(self) -> None:
         """Stop waiting for a lock. May be called on any thread."""
         self._interrupted.set()

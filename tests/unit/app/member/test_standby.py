@@ -89,6 +89,13 @@ class StandbyTests(SynchronousTestCase):
         self.check(set(), RECONNECT_CHECKS)
         self.successResultOf(waiting)
 
+    def test_new_session_is_refused(self) -> None:
+        """Free locks in an old session are not enough, because another server may have become a primary."""
+        waiting = self.begin(BOTH)
+        self.patch(self.monitor, "close", lambda: setattr(self.monitor, "found", AWAY))
+        self.check(set())
+        self.assertNoResult(waiting)
+
     def test_start_while_the_database_is_away(self) -> None:
         """A process that cannot reach the database at its start waits for it."""
         waiting = self.begin(AWAY)

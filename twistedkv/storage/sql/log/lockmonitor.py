@@ -33,6 +33,7 @@ class LockMonitor:
                 self._engine = self._database.watching_engine(STATEMENT_TIMEOUT_S)
             if self._connection is None:
                 self._connection = self._engine.connect()
+            self._database.check_role(self._connection)
             return self._database.held_locks(self._connection)
         except (ImportError, SQLAlchemyError) as error:  # ImportError: the driver is not installed
             self.close()

@@ -1,0 +1,134 @@
+"""Which of several database servers a process uses, with the answers of the servers given by the test."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+from threading import Event
+from uuid import uuid4
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from twistedkv.storage.backend import DatabaseUnavailableError
+from twistedkv.storage.sql import primaries
+from twistedkv.storage.sql.primaries import Choice, Copy, Primaries, Role
+
+ONE = Copy(address="one", server="1", role=Role.PRIMARY, is_in_use=False, writer=b"us", wal_rows=10)
+TWO = replace(ONE, address="two", server="2")
+
+
+def chosen(choice: Choice, *copies: Copy) -> str | None:
+    verdict = choice.judge(copies)
+    choice.remember(copies, verdict)
+    return verdict.chosen and verdict.chosen.address
+
+
+def serving(copy: Copy) -> Choice:
+    choice = Choice()
+    chosen(choice, copy)
+    choice.is_serving = True
+    return choice
+
+
+class NewProcessTests(SynchronousTestCase):
+    def test_one_primary(self) -> None:
+        """Several names of one server are accepted, and so is a replica that is not ahead; two primaries are not."""
+        self.assertEqual(chosen(Choice(), ONE, replace(ONE, address="alias")), "one")
+        self.assertEqual(chosen(Choice(), replace(ONE, role=Role.READ_ONLY), TWO), "two")
+        self.assertIsNone(chosen(Choice(), ONE, TWO))
+        self.assertIsNone(chosen(Choice(), ONE, replace(TWO, role=Role.WRITABLE_REPLICA)))
+
+    def test_read_only_server_is_ahead(self) -> None:
+        """A primary that lacks rows is refused, unless a process is writing to it, which makes the numbers race."""
+        ahead = replace(TWO, role=Role.READ_ONLY, wal_rows=11)
+        self.assertIsNone(chosen(Choice(), ONE, ahead))
+        self.assertEqual(chosen(Choice(), replace(ONE, is_in_use=True), ahead), "one")
+        self.assertEqual(chosen(Choice(), replace(ONE, wal_rows=None), ahead), "one")
+
+    def test_read_only_server_is_in_use(self) -> None:
+        """A process that has not noticed the switchover yet keeps a second one from starting."""
+        self.assertIsNone(chosen(Choice(), ONE, replace(TWO, role=Role.READ_ONLY, is_in_use=True)))
+
+    def test_right_primary_disappears(self) -> None:
+        """A standby that has seen two primaries does not take over on the outdated one, until that has caught up."""
+        choice = Choice()
+        chosen(choice, ONE, replace(TWO, wal_rows=11))
+        self.assertIsNone(chosen(choice, ONE))
+        self.assertEqual(chosen(choice, replace(ONE, wal_rows=11)), "one")
+
+    def test_failover_to_a_lagging_replica(self) -> None:
+        """A standby follows an ordinary failover."""
+        choice = Choice()
+        chosen(choice, ONE, replace(TWO, role=Role.READ_ONLY))
+        self.assertEqual(chosen(choice, replace(TWO, wal_rows=5)), "two")
+
+
+class ServingProcessTests(SynchronousTestCase):
+    def test_second_primary(self) -> None:
+        """The process stays where it is, unless another process uses the other primary or has got as far there."""
+        for other, expected in (
+            (ONE, "two"),
+            (replace(ONE, is_in_use=True, wal_rows=12), "two"),  # its own lost session, and rows without an answer
+            (replace(ONE, writer=b"former", wal_rows=9), "two"),
+            (replace(ONE, writer=b"former", wal_rows=0), "two"),
+            (replace(ONE, writer=b"rival", wal_rows=9, is_in_use=True), None),
+            (replace(ONE, writer=b"rival"), None),
+        ):
+            choice = serving(TWO)
+            self.assertTrue(choice.judge([other, TWO]).problem)
+            self.assertEqual(chosen(choice, other, TWO), expected, other)
+
+    def test_own_server_becomes_a_replica(self) -> None:
+        """The process moves to the primary, but not to a replica."""
+        self.assertEqual(chosen(serving(ONE), replace(ONE, role=Role.WRITABLE_REPLICA), TWO), "two")
+        self.assertEqual(chosen(serving(ONE), ONE, replace(TWO, role=Role.WRITABLE_REPLICA)), "one")
+
+    def test_own_server_is_lost(self) -> None:
+        """After two primaries, it moves to the one that is behind only if it can write the rest again."""
+        for writer, expected in ((b"us", "one"), (b"former", None)):
+            choice, behind = serving(TWO), replace(ONE, writer=writer, wal_rows=5)
+            chosen(choice, behind, TWO)
+            self.assertEqual(chosen(choice, behind), expected)
+        self.assertIsNone(chosen(serving(replace(ONE, address="three", server="3")), ONE, TWO))
+
+    def test_own_node_is_lost(self) -> None:
+        """It goes on with another node of its own cluster, not of a separate one."""
+        node = replace(ONE, is_cluster=True, wal_rows=0)
+        separate = replace(node, address="separate", server="2", writer=b"former")
+        self.assertEqual(chosen(serving(node), separate, replace(node, address="next")), "next")
+
+
+class FrozenHosts:
+    """The first server does not answer until the test ends."""
+
+    def __init__(self) -> None:
+        self.addresses = [uuid4().hex, "two"]
+        self.thawed = Event()
+
+    def look(self, address: str) -> Copy:
+        if address != "two":
+            self.thawed.wait()
+            raise TimeoutError
+        return TWO
+
+    def failure(self, answers: Mapping[str, Copy | Exception]) -> Exception:
+        return LookupError()
+
+
+class SurveyTests(SynchronousTestCase):
+    def setUp(self) -> None:
+        self.hosts = FrozenHosts()
+        self.addCleanup(self.hosts.thawed.set)
+
+    def test_frozen_server(self) -> None:
+        """A frozen server is passed over, and only the first connection of the process waits long for it."""
+        self.patch(primaries, "ANSWER_S", 0)
+        self.assertEqual(Primaries("db", Event()).choose(self.hosts), "two")
+        self.patch(primaries, "ANSWER_S", 3_600)
+        self.assertEqual(Primaries("db", Event()).choose(self.hosts), "two")
+
+    def test_interrupt(self) -> None:
+        """A member that stops does not wait for the answers."""
+        interrupted = Event()
+        interrupted.set()
+        self.assertRaises(DatabaseUnavailableError, Primaries("db", interrupted).choose, self.hosts)

@@ -1,0 +1,71 @@
+"""Connects to the right one of the servers in a URL, and leaves it when its role changes."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from threading import Event
+from typing import TYPE_CHECKING, Any
+
+from sqlalchemy import Connection
+
+from twistedkv.storage.backend import DatabaseUnavailableError
+from twistedkv.storage.sql.primaries import Hosts, Primaries
+
+if TYPE_CHECKING:
+    from twistedkv.storage.postgresql.libpq import DriverConnection
+
+
+class Servers:
+    """The servers of one database, as one process uses them.
+
+    Args:
+        database: the name for messages.
+        interrupted: ends all waiting.
+        fresh_password: runs the password command, if there is one.
+    """
+
+    def __init__(self, database: str, interrupted: Event, fresh_password: Callable[[], str | None]) -> None:
+        self.primaries = Primaries(database, interrupted)
+        self._database = database
+        self._fresh_password = fresh_password
+        self._several: Mapping[str, str] | None = None  # the parameters of libpq, if they name several servers
+
+    def connect(self, parameters: Mapping[str, str], context: Any) -> DriverConnection:
+        """Open a session. Without ``target_session_attrs`` it only reads, and so any server will do.
+
+        Raises:
+            DatabaseUnavailableError: the roles of the servers do not allow safe writes.
+        """
+        from twistedkv.storage.postgresql import libpq, roles  # need the driver
+
+        if "target_session_attrs" not in parameters:
+            return libpq.connect(parameters, context)
+        hosts = roles.PostgreSQLHosts(parameters)
+        self._several = parameters if hosts.are_several else None
+        address = self.primaries.choose(hosts) if hosts.are_several else hosts.addresses[0]
+        session = libpq.connect(hosts.parameters[address], context)
+        self.primaries.add(session, address)
+        return session
+
+    def check_role(self, connection: Connection) -> None:
+        """See :meth:`~twistedkv.storage.sql.dialect.Dialect.check_role`."""
+        # A reload of default_transaction_read_only ends no session, so each would keep its lock on this server.
+        if connection.exec_driver_sql("SHOW transaction_read_only").scalar() == "on":
+            reason = "the server has become read-only"
+            self.primaries.leave(reason)
+            connection.invalidate()
+            raise DatabaseUnavailableError(f"{self._database}: {reason}; check its default_transaction_read_only")
+        parameters = self._several
+        if parameters is not None:
+            self.primaries.watch(lambda: self._hosts(parameters))
+
+    def _hosts(self, parameters: Mapping[str, str]) -> Hosts:
+        from psycopg import OperationalError
+
+        from twistedkv.storage.postgresql.roles import PostgreSQLHosts  # needs the driver
+
+        password = self._fresh_password()
+        try:
+            return PostgreSQLHosts({**parameters, "password": password} if password else parameters)
+        except OperationalError as error:
+            raise DatabaseUnavailableError(f"{self._database}: {error}") from error

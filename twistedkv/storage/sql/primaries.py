@@ -1,0 +1,377 @@
+"""Chooses among the servers of one URL, and notices when two of them accept writes.
+
+A lock holds on one server only. So before each connection that may write, and regularly afterwards, all servers are
+asked for their role and for what they have of the member's database. :class:`Choice` has the rules:
+
+- A process that does not serve the member yet needs exactly one primary, and no other server may be ahead of it.
+- A process that serves the member stays on its server and warns, unless another process has used the other primary.
+
+A server that does not answer is passed over, or there could be no failover. What it has remains unknown.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from enum import Enum, auto
+from math import inf
+from queue import Empty, SimpleQueue
+from threading import Event, Lock, Thread
+from time import monotonic
+from typing import Final, NamedTuple, Protocol
+from weakref import WeakKeyDictionary
+
+from twisted.logger import Logger
+
+from twistedkv.storage.backend import BackendError, DatabaseUnavailableError
+
+WATCH_S: Final = 5.0  # between two surveys while a process is connected
+ANSWER_S: Final = 3.0  # how long a primary that has answered waits for the other servers
+SILENT_ANSWER_S: Final = 0.2  # the same for servers that did not answer in time when they were last asked
+HOSTS_S: Final = 60.0  # the regular surveys resolve names and run the password command only this often
+_INTERRUPT_S: Final = 0.1  # between two checks whether the member is stopping
+
+_ONE_PRIMARY: Final = "stop the server that is outdated, make it read-only, or remove it from --storage"
+
+# Shared by the whole process, because a start needs several connections, and each would wait for a lost machine again.
+_silent: Final[set[str]] = set()
+
+_log = Logger()
+
+
+class Role(Enum):
+    """What a server does with writes."""
+
+    PRIMARY = auto()
+    WRITABLE_REPLICA = auto()  # it accepts writes, and also applies those of another server
+    READ_ONLY = auto()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Copy:
+    """The member's database, as one address of the URL shows it."""
+
+    address: str
+    server: str  # equal for all names of one server, and for all nodes of one cluster; only valid within a survey
+    role: Role
+    is_in_use: bool  # a process has locked it
+    writer: bytes | None  # the process that has last written the state; None if that could not be read
+    wal_rows: int | None  # the number of the WAL's last row; 0 without a WAL, and None if that could not be read
+    is_cluster: bool = False  # sessions on different nodes have the same data
+
+    def __str__(self) -> str:
+        facts = [f"log up to row {self.wal_rows}"] if self.wal_rows else []
+        if self.is_in_use:
+            facts.append("in use")
+        if self.role is Role.WRITABLE_REPLICA:
+            facts.append("a replica")
+        return f"{self.address} ({', '.join(facts)})" if facts else self.address
+
+    def is_behind(self, other: Copy) -> bool:
+        """Whether ``other`` is known to have a longer WAL."""
+        return self.wal_rows is not None and other.wal_rows is not None and self.wal_rows < other.wal_rows
+
+
+class Hosts(Protocol):
+    """The servers of a URL, with the means to log in."""
+
+    @property
+    def addresses(self) -> Sequence[str]:
+        """Their names for messages, in the order of the URL."""
+
+    def look(self, address: str) -> Copy:
+        """Ask one server in a session of its own, within a time limit. Raises the driver's errors."""
+
+    def failure(self, answers: Mapping[str, Copy | Exception]) -> Exception:
+        """The error to raise because no server accepts writes."""
+
+
+class Abortable(Protocol):
+    """A connection of a driver."""
+
+    @property
+    def closed(self) -> bool:
+        """Whether it has ended."""
+
+    def abort(self) -> None:
+        """Make the current call and all later ones fail."""
+
+
+class Verdict(NamedTuple):
+    """The result of a survey in which at least one server accepts writes."""
+
+    chosen: Copy | None  # None if no server may be used
+    problem: str = ""  # with its remedy; a warning if a server was chosen nevertheless
+
+
+class Choice:
+    """The rules by which one process chooses a server, and what it remembers for them. Does no I/O.
+
+    Attributes:
+        last: the copy that this process has chosen last.
+        is_serving: this process has locked the database. It notices what a server lacks of its own writes, and writes
+            that again or stops; see :mod:`twistedkv.storage.sql.commits` and :mod:`twistedkv.storage.sql.log.table`.
+    """
+
+    def __init__(self) -> None:
+        self.last: Copy | None = None
+        self.is_serving = False
+        self._furthest: Copy | None = None  # the copy with the longest WAL when there were last several primaries
+
+    def judge(self, copies: Sequence[Copy]) -> Verdict:
+        """Choose among the servers that have answered, of which at least one accepts writes."""
+        writable = self._writable_servers(copies)
+        if len(writable) > 1:
+            return self._among_several(writable)
+        (only,) = writable
+        problem = self._why_outdated(only, [copy for copy in copies if copy.server != only.server])
+        return Verdict(None, problem) if problem else Verdict(only)
+
+    def remember(self, copies: Sequence[Copy], verdict: Verdict) -> None:
+        """Note a verdict on which the process acts."""
+        writable = self._writable_servers(copies)
+        if len(writable) > 1:
+            self._furthest = max(writable, key=lambda copy: copy.wal_rows or 0)
+        chosen = verdict.chosen
+        if chosen is None:
+            return
+        if len(writable) == 1 and self._furthest is not None and not chosen.is_behind(self._furthest):
+            self._furthest = None
+        if chosen.writer is None and self.last is not None:
+            chosen = replace(chosen, writer=self.last.writer)
+        self.last = chosen
+
+    def is_used_by_another(self, copy: Copy) -> bool:
+        """Whether a process has locked this copy that is not the last writer of the chosen one."""
+        last = self.last
+        if last is None or copy.server == last.server or copy.role is Role.READ_ONLY:
+            return False
+        return copy.is_in_use and copy.writer not in (None, last.writer)
+
+    def _writable_servers(self, copies: Sequence[Copy]) -> list[Copy]:
+        """One copy for each server or cluster that accepts writes, if possible at the address that was used last."""
+        servers: dict[str, Copy] = {}
+        for copy in sorted(copies, key=lambda copy: not self._is_last(copy)):
+            if copy.role is not Role.READ_ONLY:
+                servers.setdefault(copy.server, copy)
+        return list(servers.values())
+
+    def _is_last(self, copy: Copy) -> bool:
+        return self.last is not None and copy.address == self.last.address
+
+    def _among_several(self, writable: Sequence[Copy]) -> Verdict:
+        several = f"several servers are writable: {' and '.join(map(str, writable))}"
+        own = self._own_among(writable)
+        if own is None:
+            return Verdict(None, f"{several}; a second process could serve this member, so {_ONE_PRIMARY}")
+        others = [copy for copy in writable if copy is not own]
+        for other in others:
+            if self._has_rival(other, own):
+                rival = f"another process has used {other.address}, so this one does not write"
+                return Verdict(None, f"{several}; {rival}; {_ONE_PRIMARY}")
+        primaries = [copy for copy in writable if copy.role is Role.PRIMARY]
+        chosen = primaries[0] if len(primaries) == 1 else own  # after a switchover that has left out read_only
+        return Verdict(
+            chosen,
+            f"{several}; this process uses {chosen.address}, but none can start or take over until you stop the "
+            "others, make them read-only, or remove them from --storage",
+        )
+
+    def _own_among(self, writable: Sequence[Copy]) -> Copy | None:
+        """The copy that has all writes of this process; None if it does not serve the member, or there is none."""
+        if not self.is_serving or self.last is None:
+            return None
+        if self._is_last(writable[0]):
+            return writable[0]
+        # Its node is gone. Other nodes of that cluster have its writes, and a separate cluster has those of another.
+        nodes = [copy for copy in writable if copy.is_cluster and copy.writer == self.last.writer]
+        return nodes[0] if len(nodes) == 1 else None
+
+    def _has_rival(self, other: Copy, own: Copy) -> bool:
+        """Whether another process serves the member from ``other``, or has written there what ``own`` cannot have."""
+        assert self.last is not None
+        if other.writer is None or other.writer == (own.writer or self.last.writer):
+            return False  # a lock there belongs to a lost session of this process
+        if other.is_in_use:
+            return True
+        return bool(other.wal_rows) and own.wal_rows is not None and not other.is_behind(own)
+
+    def _why_outdated(self, only: Copy, read_only: Sequence[Copy]) -> str:
+        """Why the only writable server must not be used; empty if it may."""
+        if self.is_serving and self.last is not None and (self._is_last(only) or only.writer == self.last.writer):
+            return ""
+        further = [] if self._furthest is None else [self._furthest]
+        if not self.is_serving and not only.is_in_use:  # while it is in use, a replica that answers later seems ahead
+            for other in read_only:
+                if other.is_in_use:
+                    return f"a process still uses {other.address}, which has become read-only; wait, or stop it"
+            further += read_only
+        for other in further:
+            if only.is_behind(other):
+                return (
+                    f"the writable server {only} lacks writes that {other} has; make {other.address} the primary, or "
+                    "to give up those writes, remove it from --storage and restart this process"
+                )
+        return ""
+
+
+class Primaries:
+    """Applies a :class:`Choice` to the sessions of one process. May be used on several threads.
+
+    Args:
+        database: the name for messages.
+        interrupted: ends all waiting.
+
+    Attributes:
+        are_several: whether the last survey has found several servers that accept writes.
+    """
+
+    def __init__(self, database: str, interrupted: Event) -> None:
+        self.are_several = False
+        self._has_warned = False
+        self._database = database
+        self._interrupted = interrupted
+        self._lock = Lock()
+        self._choice = Choice()
+        self._sessions: WeakKeyDictionary[Abortable, str] = WeakKeyDictionary()  # with their addresses
+        self._watcher: Thread | None = None
+        self._watch_at_s = -inf
+        self._hosts: Hosts | None = None  # of the watcher
+        self._hosts_until_s = -inf
+
+    def choose(self, hosts: Hosts) -> str:
+        """The address to connect to. Ends the sessions of this process on other servers. Blocks.
+
+        Raises:
+            DatabaseUnavailableError: a write could be lost, or a second process could be active.
+            Exception: that of ``hosts``, if no server accepts writes.
+        """
+        answers = self._survey_twice(hosts)
+        verdict = self._act_on(_copies(answers))
+        if verdict is None:
+            raise hosts.failure(answers)
+        if verdict.chosen is None:
+            raise DatabaseUnavailableError(f"{self._database}: {verdict.problem}")
+        return verdict.chosen.address
+
+    def add(self, session: Abortable, address: str) -> None:
+        """Note a new session that may write."""
+        with self._lock:
+            self._sessions[session] = address
+
+    def begin_serving(self) -> None:
+        """Note that this process has locked the database on the server that it has chosen last."""
+        self._choice.is_serving = True
+        self._watch_at_s = -inf  # the last survey may be as old as the wait for the lock
+
+    def leave(self, reason: str, except_at: str | None = None) -> None:
+        """End the sessions that may write, so that the state and the WAL both choose a server again."""
+        with self._lock:
+            sessions = [session for session, address in self._sessions.items() if address != except_at]
+            for session in sessions:
+                del self._sessions[session]
+        sessions = [session for session in sessions if not session.closed]
+        if sessions:
+            _log.warn("{database}: disconnecting, because {reason}", database=self._database, reason=reason)
+        for session in sessions:
+            session.abort()
+
+    def watch(self, find_hosts: Callable[[], Hosts]) -> None:
+        """Begin a survey in the background if one is due. It ends the sessions if their server must not be used."""
+        if monotonic() < self._watch_at_s or (self._watcher is not None and self._watcher.is_alive()):
+            return
+        self._watch_at_s = monotonic() + WATCH_S
+        self._watcher = Thread(target=self._watch, args=(find_hosts,), name="primaries", daemon=True)
+        self._watcher.start()
+
+    def _watch(self, find_hosts: Callable[[], Hosts]) -> None:
+        last = self._choice.last
+        try:
+            if self._hosts is None or monotonic() >= self._hosts_until_s:
+                self._hosts = find_hosts()
+                self._hosts_until_s = monotonic() + HOSTS_S
+            answers = self._survey_twice(self._hosts)
+        except BackendError:
+            return  # the member is stopping, or the password command has failed, which the next connection reports
+        if last is None or last is not self._choice.last:
+            return  # a new connection has made a later survey
+        copies = _copies(answers)
+        if not isinstance(answers.get(last.address), Copy):
+            # It may only refuse new sessions. If it is gone, the sessions notice that themselves.
+            if self._choice.is_serving and any(self._choice.is_used_by_another(copy) for copy in copies):
+                self.leave(f"{last.address} does not answer, and another process uses another server")
+            return
+        if self._act_on(copies) is None:
+            self.leave(f"{last.address} has become read-only")
+
+    def _act_on(self, copies: Sequence[Copy]) -> Verdict | None:
+        """Judge, warn, and end the sessions that are on a wrong server. Returns None if no server accepts writes."""
+        if not _has_writable(copies):
+            return None
+        with self._lock:
+            verdict = self._choice.judge(copies)
+            self._choice.remember(copies, verdict)
+            self.are_several = len({copy.server for copy in copies if copy.role is not Role.READ_ONLY}) > 1
+            had_warning = self._has_warned
+            if verdict.chosen is not None:
+                self._has_warned = bool(verdict.problem)
+        if verdict.chosen is None:
+            self.leave(verdict.problem)
+            return verdict
+        if verdict.problem and not had_warning:
+            _log.warn("{database}: {problem}", database=self._database, problem=verdict.problem)
+        elif had_warning and not verdict.problem:
+            _log.info("{database}: only one writable server answers now", database=self._database)
+        if not verdict.chosen.is_cluster:
+            self.leave(f"{verdict.chosen.address} is the primary now", except_at=verdict.chosen.address)
+        return verdict
+
+    def _survey_twice(self, hosts: Hosts) -> dict[str, Copy | Exception]:
+        """Ask again if there is a problem, because answers from before and after a switchover may only suggest one."""
+        answers = self._survey(hosts)
+        copies = _copies(answers)
+        with self._lock:
+            has_problem = _has_writable(copies) and bool(self._choice.judge(copies).problem)
+        return self._survey(hosts) if has_problem else answers
+
+    def _survey(self, hosts: Hosts) -> dict[str, Copy | Exception]:
+        """Ask all servers at once. The answers are in the order of the URL; late ones are missing."""
+        arrivals: SimpleQueue[tuple[str, Copy | Exception]] = SimpleQueue()
+
+        def ask(address: str) -> None:
+            try:
+                copy = hosts.look(address)
+            except Exception as error:
+                arrivals.put((address, error))
+            else:
+                _silent.discard(address)
+                arrivals.put((address, copy))
+
+        pending = set(hosts.addresses)
+        last = self._choice.last
+        # The server in use always gets the full time, or one slow answer would move the member away from it.
+        hurried = (pending & _silent) - {last.address if last else ""}
+        for address in pending:
+            Thread(target=ask, args=(address,), name="survey", daemon=True).start()
+        answers: dict[str, Copy | Exception] = {}
+        found_s = inf  # when the first writable server has answered
+        while pending and monotonic() < found_s + (SILENT_ANSWER_S if pending <= hurried else ANSWER_S):
+            if self._interrupted.is_set():
+                raise DatabaseUnavailableError(f"{self._database}: connection refused, because this member is stopping")
+            with suppress(Empty):
+                address, answer = arrivals.get(timeout=_INTERRUPT_S)
+                pending.remove(address)
+                answers[address] = answer
+                if isinstance(answer, Copy) and answer.role is not Role.READ_ONLY:
+                    found_s = min(found_s, monotonic())
+        _silent.update(address for address in hosts.addresses if not isinstance(answers.get(address), Copy))
+        return {address: answers[address] for address in hosts.addresses if address in answers}
+
+
+def _copies(answers: Mapping[str, Copy | Exception]) -> list[Copy]:
+    return [answer for answer in answers.values() if isinstance(answer, Copy)]
+
+
+def _has_writable(copies: Sequence[Copy]) -> bool:
+    return any(copy.role is not Role.READ_ONLY for copy in copies)
