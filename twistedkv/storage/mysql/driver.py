@@ -174,6 +174,11 @@ class Session(PreparingConnection):
             return Finding.GONE
         return Finding.IDLE if commands == [("Sleep",)] else Finding.WORKING
 
+    @property
+    def closed(self) -> bool:
+        """Whether the connection has ended."""
+        return not self.open
+
     def abort(self) -> None:
         """Make the current and all later calls fail. May be called on any thread."""
         with self._closing, suppress(OSError, TypeError):  # it is closed already
