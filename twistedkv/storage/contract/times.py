@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from twisted.trial.unittest import SkipTest
 
 from twistedkv.storage.backend import MAX_MAIN, BackendError, Batch, RevisionRow, RevisionTime, TimedBackend, main_of
+from twistedkv.storage.capabilities import Capabilities
 from twistedkv.storage.contract.case import BackendCase, put, survivors, tombstone
 
 _TIMES = (
@@ -116,6 +117,21 @@ class TimesContract(BackendCase):
         self.assert_times([2, 3, 20], [0, 50, 0])
         self.timed.replace([])
         self.assert_result(self.timed.last_time(), None, promise)
+
+    def test_times_are_corrected(self) -> None:
+        """The times from a revision on can be replaced by earlier ones, or by none."""
+        replace_times = Capabilities.of(self.timed).replace_times
+        if replace_times is None:
+            raise SkipTest("this backend cannot correct times")
+        self.write_times([put(main, b"key") for main in range(2, 9)], (2, 100), (4, 2**40), (7, 2**40 + 1))
+        promise = "replace_times(first, times) has to replace exactly the times from revision first on"
+        replace_times(4, [RevisionTime(4, 105)])
+        self.assert_result(self.all_times(), [(2, 100), (4, 105)], promise)
+        self.assert_times([3, 4, 8], [100, 105, 105])
+        self.assert_first_after([100, 105], [4, 0])
+        replace_times(3, [])
+        self.write_times([put(9, b"key")], (9, 101))
+        self.assert_result(self.all_times(), [(2, 100), (9, 101)], promise)
 
     def test_times_survive_reopening(self) -> None:
         """Times survive closing and reopening."""
