@@ -236,7 +236,7 @@ class KineTable:
 def _connected(dialect: Dialect) -> Iterator[Connection]:
     """Open a connection that cannot write."""
     try:
-        with dialect.reading_engine().connect() as connection:
+        with dialect.foreign_engine().connect() as connection:
             yield connection
     except (SQLAlchemyError, ImportError) as error:
         raise _failure(dialect, error) from error

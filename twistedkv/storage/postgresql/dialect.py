@@ -52,6 +52,7 @@ from twistedkv.storage.postgresql.advice import with_advice
 from twistedkv.storage.postgresql.binarycopy import copied
 from twistedkv.storage.postgresql.copies import allow_copies
 from twistedkv.storage.postgresql.locks import ADVISORY_LOCK, keys_of
+from twistedkv.storage.postgresql.schemas import MemberSchema
 from twistedkv.storage.postgresql.url import LOCATION
 from twistedkv.storage.postgresql.views import PostgreSQLExpressions
 from twistedkv.storage.sql.dialect import IN_USE, Query, SeekingDialect, constant
@@ -123,10 +124,6 @@ _END_IF_SILENT = (
     " WHERE name IN ('idle_session_timeout', 'idle_in_transaction_session_timeout')"
     " AND session_user <> (SELECT pg_get_userbyid(relowner) FROM pg_class WHERE oid = to_regclass('raft_log'))"
 )
-_OTHER_SCHEMA = (  # finds a schema with a member's tables, if search_path leads to none
-    "SELECT relnamespace::regnamespace::text FROM pg_class"
-    " WHERE relname = 'key_revisions' AND to_regclass('key_revisions') IS NULL"
-)
 _ALLOW_PAUSES = "SELECT set_config(name, '0', true) FROM pg_settings WHERE name = 'idle_in_transaction_session_timeout'"
 
 _TRANSACTION = "SELECT mod(txid_current(), 4294967296)::text"
@@ -172,6 +169,7 @@ class PostgreSQL(SeekingDialect):
             "client_encoding": "UTF8",  # the default is the database's; with SQL_ASCII, psycopg returns bytes for text
         }
         self._user = url.username or "…"
+        self._schema = MemberSchema(self.display_url)
         self._lock_wait_s = lock_wait_s
         self._locked: DriverConnection | None = None  # the last session that has locked the database
         self._ends_if_silent = False  # _END_IF_SILENT was run in it
@@ -185,6 +183,7 @@ class PostgreSQL(SeekingDialect):
     ) -> Engine:
         engine = super().engine_with(on_connect, URL.create(self.url.drivername), connect_args)
         event.listen(engine, "do_connect", lambda _dialect, _record, _arguments, options: self._connect(**options))
+        event.listen(engine, "connect", self._schema.enter, insert=True)
         event.listen(engine, "do_execute", _choose_format)
         return engine
 
@@ -220,6 +219,11 @@ class PostgreSQL(SeekingDialect):
         connect_args = {name: value for name, value in self.connect_args.items() if name != "target_session_attrs"}
         return self.engine_with(_configure, connect_args=connect_args)  # so this may be a standby
 
+    def foreign_engine(self) -> Engine:
+        engine = self.reading_engine()
+        event.remove(engine, "connect", self._schema.enter)  # other programs use the whole search_path
+        return engine
+
     def on_connect(self, connection: Any) -> None:
         # Commits survive a crash of this server. They do not wait for standbys, because that has no time limit, and
         # what a standby lacks after a failover is written again; see twistedkv.storage.sql.commits.
@@ -232,13 +236,8 @@ class PostgreSQL(SeekingDialect):
         self._locked, self._ends_if_silent = connection, False
         connection.execute(_FOLLOW_INDEXES)
         connection.execute("SET work_mem = '4MB'")  # the default; with much less, a compaction takes quadratic time
-        if not had_lock and (elsewhere := connection.execute(_OTHER_SCHEMA).fetchone()):
-            _log.warn(
-                "{database}: there are no tables of a member in search_path, but there are in the schema {schema}; if "
-                "they belong to this member, stop the member, and put that schema first in search_path",
-                database=self.display_url,
-                schema=elsewhere[0],
-            )
+        if not had_lock:
+            self._schema.warn_if_elsewhere(connection)
 
     @contextmanager
     def transaction(self, connection: Connection) -> Iterator[None]:

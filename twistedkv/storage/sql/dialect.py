@@ -172,6 +172,10 @@ class Dialect(ABC):
         """
         return self.engine_with(lambda connection: None)
 
+    def foreign_engine(self) -> Engine:
+        """Like :meth:`reading_engine`, for the tables of another program."""
+        return self.reading_engine()
+
     def begin_reading(self, connection: Connection, tables: Sequence[str]) -> None:
         """Begin a transaction that sees ``tables`` as they are now until its end."""
         connection.exec_driver_sql("BEGIN")
