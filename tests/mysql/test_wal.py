@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from twisted.logger import capturedLogs, formatEvent
-
 from tests.mysql.logcase import OnServer
-from tests.support.mysql import MYSQLD
 from tests.support.servers import waltable
 from tests.support.servers.waltable import persist
 from tests.support.walcase import entries
 from twistedkv.storage.backend import BackendError
+from twistedkv.storage.mysql.log import MySQLWithLog
+from twistedkv.storage.mysql.url import parse
+from twistedkv.storage.sql.backend import SQLBackend
+from twistedkv.storage.sql.log.table import WALDatabase
 from twistedkv.storage.wal.base import WALUnavailableError
 from twistedkv.storage.wal.format import Recovered
 
@@ -35,6 +36,16 @@ class LocationTests(waltable.LocationMixin, OnServer):
         self.execute("ALTER TABLE raft_log ENGINE = MyISAM")
         self.assertIn("InnoDB", str(self.assertRaises(BackendError, self.open)))
 
+    def test_database_whose_name_differs_in_case(self) -> None:
+        """It has the same locks, so it is refused before a takeover could end the session of the other's member."""
+        running = SQLBackend(self.place.dialect())
+        running.open()
+        self.addCleanup(running.close)
+        name = self.place.name.upper()
+        self.execute(f"CREATE DATABASE {name}")
+        namesake = WALDatabase(MySQLWithLog(parse(self.place.storage.replace(self.place.name, name))), keyring=None)
+        self.assertIn(self.place.name, str(self.assertRaises(BackendError, namesake.create, Recovered(b"meta"))))
+
 
 class SessionTests(waltable.SessionMixin, OnServer):
     """Lost sessions."""
@@ -51,17 +62,6 @@ class SessionTests(waltable.SessionMixin, OnServer):
             finally:
                 self.execute(f"SET GLOBAL {name} = {good}")
             persist(wal, None, entries(index, 1))
-
-    def test_semi_synchronous_replication(self) -> None:
-        """Its fallback to asynchronous replication is warned of."""
-        name = "rpl_semi_sync_source_enabled" if MYSQLD else "rpl_semi_sync_master_enabled"
-        if MYSQLD:
-            self.execute("INSTALL PLUGIN rpl_semi_sync_source SONAME 'semisync_source.so'")
-        self.execute(f"SET GLOBAL {name} = ON")
-        self.addCleanup(self.execute, f"SET GLOBAL {name} = OFF")
-        with capturedLogs() as events:
-            self.create()
-        self.assertIn(name.replace("enabled", "timeout"), " ".join(map(formatEvent, events)))
 
 
 class OwnerTests(waltable.OwnerMixin, OnServer):

@@ -10,11 +10,14 @@ from tempfile import mkdtemp
 
 from psycopg import OperationalError
 from sqlalchemy import text
+from twisted.logger import capturedLogs, formatEvent
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.support.pki import ensure_certificates, real_now
 from tests.support.servers.cluster import until
 from tests.support.servers.postgresql import WAIT_S, Server, connect, server_url
 from tests.support.walcase import entries
+from twistedkv.app.pki.files.shared import shared_authority
 from twistedkv.storage.backend import BackendError
 from twistedkv.storage.postgresql import dialect as postgresql
 from twistedkv.storage.postgresql import libpq
@@ -92,6 +95,44 @@ class AnswerTests(SynchronousTestCase):
         opening = self.threads.submit(self.location.open)
         self.cancel_wait()
         self.assertRaises(BackendError, opening.result, WAIT_S)
+
+    def test_cancelled_wait_for_the_authority(self) -> None:
+        """A CA that only the primary has is not used, whatever the role's settings hide or skip."""
+        self.lose_standby()
+        self.other.execute("SET synchronous_commit = local")
+        self.other.execute("ALTER ROLE twistedkv SET synchronous_commit = off")
+        directory = Path(self.mktemp())
+
+        def start() -> None:
+            with shared_authority(self.location.database, directory, None, now=real_now()):
+                ensure_certificates(directory)
+
+        starting = self.threads.submit(start)
+        self.cancel_wait()
+        self.assertRaises(BackendError, starting.result, WAIT_S)
+
+    def test_settings_are_followed(self) -> None:
+        """A session that began without waiting for standbys waits once the server does, and each change is logged."""
+
+        def configure(line: str, logged: str) -> None:
+            def is_logged() -> bool:
+                self.wal.confirm_owner()
+                return logged in " ".join(map(formatEvent, events))
+
+            with capturedLogs() as events:
+                self.other.execute(f"ALTER SYSTEM SET {line}")
+                self.other.execute("SELECT pg_reload_conf()")
+                until("the change is logged", is_logged)
+
+        self.lose_standby()
+        configure("synchronous_commit = local", "synchronous_commit is local")
+        self.wal.append(None, entries(1, 1))
+        configure("synchronous_commit = on", "only when a replica has them")
+        appending = self.threads.submit(self.wal.append, None, entries(2, 1))
+        self.cancel_wait()
+        self.assertRaises(WALUnavailableError, appending.result, WAIT_S)
+        self.until_unlocked()
+        configure("synchronous_standby_names = ''", "synchronous_standby_names is empty")
 
     def test_interrupt(self) -> None:
         """A member that stops can end a commit that hangs, and the server releases its lock."""

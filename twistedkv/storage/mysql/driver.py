@@ -12,6 +12,7 @@ from pymysql import Error as Error
 from pymysql import OperationalError as OperationalError
 from pymysql.connections import Connection
 
+from twistedkv.storage.mysql.semisync import SemiSync
 from twistedkv.storage.mysql.url import MySQLURL
 
 CONNECT_S = 3  # for each server in the URL
@@ -28,6 +29,7 @@ class Session(Connection):
     def __init__(self, url: MySQLURL, host: str, port: int, client_flag: int = 0) -> None:
         self.settings: dict[str, str] = {}  # some of the server's variables; the dialect reads them
         self.sent_bytes = 0  # of statements other than queries
+        self.semi_sync: SemiSync | None = None  # checks the commits, in the sessions of the WAL and the CA
         self._closing = Lock()
         mode = self._ssl_mode = url.tls["ssl-mode"]
         super().__init__(

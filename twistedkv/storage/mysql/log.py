@@ -2,22 +2,30 @@
 
 The settings that make a commit durable belong to the whole server and can change at any time, and a switchover makes a
 server read-only without ending its sessions. So each confirmation of the WAL's owner reads these settings again.
+
+A commit that a semi-synchronous replica may lack counts as failed, and ends the session. Each session begins with a
+commit of its own, and a replica that confirms this one has all earlier ones, too. So no process continues with rows
+that only the primary has.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final
 
 from sqlalchemy import ColumnElement, Connection, func, literal_column
-from sqlalchemy.exc import DBAPIError, SQLAlchemyError
+from sqlalchemy.exc import DBAPIError, OperationalError, SQLAlchemyError
 from sqlalchemy.ext.compiler import compiles
 from twisted.logger import Logger
 
 from twistedkv.storage.backend import BackendError, DatabaseUnavailableError
 from twistedkv.storage.mysql.advice import DISK_FULL, number_of
 from twistedkv.storage.mysql.dialect import STATE_LOCK, MySQL
+from twistedkv.storage.mysql.semisync import SemiSync
 from twistedkv.storage.sql.log.dialect import LogDialect, MemberLock
+from twistedkv.storage.sql.log.replication import ReplicationReport
 from twistedkv.storage.sql.log.rows import WALRow
 from twistedkv.storage.sql.schema import Moment, Now, log_metadata
 
@@ -29,9 +37,8 @@ AUTHORITY_LOCK: Final = "authority"
 AUTHORITY_WAIT_S: Final = 10.0
 
 _SETTINGS: Final = "SELECT @@read_only, @@innodb_flush_log_at_trx_commit, @@log_bin AND @@sync_binlog <> 1"
-_SEMI_SYNC: Final = (  # MySQL has "source" in place of "master" since 8.0.26
-    "SHOW GLOBAL VARIABLES WHERE variable_name IN ('rpl_semi_sync_master_enabled', 'rpl_semi_sync_source_enabled')"
-    " AND value = 'ON'"
+_HOLDER: Final = (  # only finds the sessions of the same user, unless it has the right PROCESS
+    "SELECT db, state FROM information_schema.processlist WHERE id = IS_USED_LOCK(%s)"
 )
 _NOT_INNODB: Final = (
     "SELECT table_name FROM information_schema.tables"
@@ -59,22 +66,45 @@ class MySQLWithLog(MySQL, LogDialect):
 
     max_append_bytes = 4 << 20  # twice as much in a statement, which must fit into max_allowed_packet
 
+    @cached_property
+    def _report(self) -> ReplicationReport:
+        return ReplicationReport(self.display_url)
+
     def lock_wal(self, connection: Session, wait_s: float) -> bool:
         self._refuse_galera()
         self._check_settings(*connection.execute(_SETTINGS)[0])
         for (name,) in connection.execute(_NOT_INNODB, list(log_metadata.tables)):
             reason = f"a table without transactions can lose writes; run ALTER TABLE {name} ENGINE = InnoDB"
             raise BackendError(f"{self.display_url}: {reason}")
-        enabled = connection.execute(_SEMI_SYNC) if wait_s else []
-        if enabled:
-            variable, *_ = enabled[0]
-            _log.warn(
-                "{database}: semi-synchronous replication becomes asynchronous when no replica answers in time, and a "
-                "failover can then lose acknowledged writes; set {name}_timeout very high, and watch {name}_status",
-                database=self.display_url,
-                name=variable.removesuffix("_enabled"),
-            )
-        return self.begin_session(connection, WAL_LOCK, wait_s)
+        self._refuse_namesake(connection)
+        if not self.begin_session(connection, WAL_LOCK, wait_s):
+            if wait_s:
+                self._explain_waiting_commit(connection)
+            return False
+        connection.semi_sync = SemiSync(connection, self._report)
+        connection.semi_sync.refresh()
+        if wait_s:
+            connection.semi_sync.warn_of_timeout(self.display_url)
+        return True
+
+    def _refuse_namesake(self, connection: Session) -> None:
+        """Refuse to share the locks with another database. A takeover would end the session of that one's member."""
+        ((own, ignores_case),) = connection.execute("SELECT DATABASE(), @@lower_case_table_names")
+        for database, _ in connection.execute(_HOLDER, self.lock_name(STATE_LOCK)):
+            if database not in (own, None) and not ignores_case:
+                raise BackendError(
+                    f"{self.display_url}: a member runs in the database {database}, which has the same locks because "
+                    "the names differ only in case; use a database with another name"
+                )
+
+    def _explain_waiting_commit(self, connection: Session) -> None:
+        """Raise an error if the WAL's lock belongs to a session that waits for a replica, as it does after a kill."""
+        for _, state in connection.execute(_HOLDER, self.lock_name(WAL_LOCK)):
+            if "semi-sync" in (state or ""):
+                raise DatabaseUnavailableError(
+                    f"{self.display_url}: the last commit of this member still waits for a semi-synchronous replica; "
+                    "start one, or turn off semi-synchronous replication"
+                )
 
     def _refuse_galera(self) -> None:
         if self.is_galera:
@@ -95,6 +125,18 @@ class MySQLWithLog(MySQL, LogDialect):
 
     def confirm(self, connection: Connection) -> None:
         self._check_settings(*connection.exec_driver_sql(_SETTINGS).one())
+        _with_semi_sync(connection, SemiSync.refresh)  # so that an earlier commit of another program is no failure
+
+    def check_commit(self, connection: Connection) -> None:
+        _with_semi_sync(connection, SemiSync.check_commit)
+
+    @contextmanager
+    def transaction(self, connection: Connection) -> Iterator[None]:
+        """For the WAL and the CA, also raises if the commit has succeeded, but a replica may not have it."""
+        with super().transaction(connection):
+            yield
+            _with_semi_sync(connection, SemiSync.refresh)
+        self.check_commit(connection)
 
     def unlock_wal(self, connection: Connection) -> None:
         connection.exec_driver_sql("DO RELEASE_LOCK(%s)", (self.lock_name(WAL_LOCK),))
@@ -134,6 +176,8 @@ class MySQLWithLog(MySQL, LogDialect):
         lock = (self.lock_name(AUTHORITY_LOCK), AUTHORITY_WAIT_S)
         if connection.exec_driver_sql("SELECT GET_LOCK(%s, %s)", lock).scalar() != 1:
             raise DatabaseUnavailableError(f"{self.display_url}: another process has locked the CA of this member")
+        session: Any = connection.connection.driver_connection
+        session.semi_sync = SemiSync(session, self._report)
 
     def begin_watching(self, connection: Session, timeout_s: int) -> None:
         connection.limit_answers(timeout_s)
@@ -155,6 +199,7 @@ class MySQLWithLog(MySQL, LogDialect):
                     "INSERT INTO raft_log (number, kind, last_index, payload)"
                     f" VALUES ({number}, {kind}, {last_index}, X'{payload.hex()}')"
                 )
+                session.semi_sync.check_commit()
             except session.Error as error:
                 raise DBAPIError("INSERT INTO raft_log", None, error) from error
 
@@ -162,3 +207,13 @@ class MySQLWithLog(MySQL, LogDialect):
 
     def unix_time(self, moment: ColumnElement[Any]) -> ColumnElement[Any]:
         return func.timestampdiff(literal_column("MICROSECOND"), "1970-01-01", moment).op("/")(literal_column("1e6"))
+
+
+def _with_semi_sync(connection: Connection, step: Callable[[SemiSync], None]) -> None:
+    """Take a step of the session's check, if it has one. The state's session needs none: the WAL can repair it."""
+    session: Any = connection.connection.driver_connection
+    if session.semi_sync is not None:
+        try:
+            step(session.semi_sync)
+        except session.Error as error:  # SQLAlchemy does not see it
+            raise OperationalError("COMMIT", None, error) from error

@@ -3,11 +3,15 @@
 A commit whose wait for a synchronous standby was cancelled counts as failed, and ends the session. Each session begins
 with a commit of its own, and a standby that confirms this one has all earlier ones, too. So no process continues with
 rows that only the primary has.
+
+The server's settings decide whether commits wait for a standby. The WAL's session follows them when they are reloaded.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Generator, Sequence
+from datetime import datetime
+from functools import cached_property
 from typing import Any, Final
 
 from sqlalchemy import ColumnElement, Connection, Table, func, literal_column
@@ -27,6 +31,7 @@ from twistedkv.storage.postgresql.locks import (
     keys_of,
 )
 from twistedkv.storage.sql.log.dialect import LogDialect, MemberLock
+from twistedkv.storage.sql.log.replication import Replication, ReplicationReport
 from twistedkv.storage.sql.log.rows import WALRow
 from twistedkv.storage.sql.log.table import SEGMENT_ROWS
 from twistedkv.storage.sql.schema import Now, authority, raft_log, raft_log_owner
@@ -43,6 +48,13 @@ _AFTER_CREATION: Final = {
 _COPY: Final = "COPY (SELECT number, kind, last_index, payload FROM raft_log ORDER BY number) TO STDOUT (FORMAT BINARY)"
 _WAITS_FOR_STANDBY: Final = (
     f"SELECT 1 FROM ({LOCKS}) AS lock JOIN pg_stat_activity USING (pid) WHERE key = ANY(%s) AND wait_event = 'SyncRep'"
+)
+# The server's setting decides whether acknowledged writes also survive the loss of its disk. With "off" they would not
+# even survive a crash. It is set in any case, because a reload could change it to "off" right before a commit.
+_COMMIT_DURABLY: Final = (
+    "SELECT set_config(name, CASE reset_val WHEN 'off' THEN 'on' ELSE reset_val END, false),"
+    " current_setting('synchronous_standby_names'), pg_conf_load_time()"
+    " FROM pg_settings WHERE name = 'synchronous_commit'"
 )
 _NO_PRIVILEGE: Final = "42501"  # SQLSTATE
 _NOT_PREPARED: Final = "26000"
@@ -63,13 +75,14 @@ def _now(*_: object, **__: object) -> str:
 class PostgreSQLWithLog(PostgreSQL, LogDialect):
     """A PostgreSQL server that can also hold the WAL. It ends silent sessions from version 14 on."""
 
+    _settings_loaded: datetime | None = None  # when the WAL's session read the server's configuration
+
+    @cached_property
+    def _report(self) -> ReplicationReport:
+        return ReplicationReport(self.display_url)
+
     def lock_wal(self, connection: Any, wait_s: float) -> bool:
-        # The server's setting decides whether acknowledged writes also survive the loss of its disk. With "off" they
-        # would not even survive a crash. It is set in any case, because the server's may change while this one runs.
-        connection.execute(
-            "SELECT set_config(name, CASE setting WHEN 'off' THEN 'on' ELSE setting END, false) FROM pg_settings"
-            " WHERE name = 'synchronous_commit'"
-        )
+        self._follow_settings(connection.execute)
         if self.begin_session(connection, WAL_LOCK, wait_s):
             if wait_s and connection.execute(f"SELECT {IS_UNGUARDED}").fetchone()[0]:  # an earlier release created it
                 connection.execute(GUARD_OWNER)
@@ -80,6 +93,20 @@ class PostgreSQLWithLog(PostgreSQL, LogDialect):
                 "start it, or change synchronous_standby_names"
             )
         return False
+
+    def _follow_settings(self, execute: Callable[[str], Any]) -> None:
+        """Make the WAL's commits as durable as the server's settings ask for, and report what they wait for."""
+        level, standbys, self._settings_loaded = execute(_COMMIT_DURABLY).fetchone()
+        if not standbys:
+            self._report.note(Replication.NOT_SET_UP, "synchronous_standby_names is empty; name a standby there")
+        elif level == "local":
+            self._report.note(Replication.SUSPENDED, "synchronous_commit is local for this role; set it to on")
+        else:
+            self._report.note(Replication.SYNCHRONOUS, "")
+
+    def confirm(self, connection: Connection) -> None:
+        if connection.exec_driver_sql("SELECT pg_conf_load_time()").scalar() != self._settings_loaded:
+            self._follow_settings(connection.exec_driver_sql)  # which takes much longer
 
     def unlock_wal(self, connection: Connection) -> None:
         connection.exec_driver_sql("SELECT pg_advisory_unlock_all()")
@@ -115,6 +142,8 @@ class PostgreSQLWithLog(PostgreSQL, LogDialect):
         return False
 
     def lock_authority(self, connection: Connection) -> None:
+        connection.exec_driver_sql(_COMMIT_DURABLY)
+        connection.exec_driver_sql("SET client_min_messages = warning")  # a cancelled wait is only a warning
         connection.exec_driver_sql(f"SELECT pg_advisory_xact_lock({AUTHORITY_LOCK})")
 
     def begin_watching(self, connection: Any, timeout_s: int) -> None:

@@ -1,0 +1,143 @@
+"""Finds out whether a replica has confirmed a commit, if the server has semi-synchronous replication.
+
+The server reports success however the wait for a replica ends. MariaDB ends it at a ``KILL QUERY``, even at that of
+another session that leads the group commit, and both servers end it when they shut down. The only trace is a counter
+for the whole server, so it is read after each commit. If it has changed while the server claims to wait for replicas,
+the commit counts as failed, although the counter may have changed for another program's commit.
+
+Sources: ``commit_trx`` in MariaDB's ``sql/semisync_master.cc``, and ``commitTrx`` in MySQL's
+``plugin/semisync/semisync_source.cc``.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from dataclasses import dataclass
+from math import inf
+from time import monotonic
+from typing import Any, Final
+
+from twisted.logger import Logger
+
+from twistedkv.storage.sql.log.replication import Replication, ReplicationReport
+
+NOTICE_S: Final = 1.0  # how long it may go unnoticed that semi-synchronous replication was turned on
+LONG_TIMEOUT_MS: Final = 86_400_000  # with this or more, the operator does not want a fallback
+
+# Not GLOBAL, which has the same values but adds up the counters of all sessions first.
+_STATUS: Final = "SHOW STATUS LIKE 'Rpl_semi_sync_%'"
+_COUNTERS: Final = "SHOW STATUS LIKE 'Rpl_semi_sync_%_tx'"  # takes half as long
+_VARIABLES: Final = "SHOW GLOBAL VARIABLES LIKE 'rpl_semi_sync_%'"
+_NAME: Final = re.compile("(?P<prefix>rpl_semi_sync_(?:master|source))_(?P<rest>.*)")  # "source" since MySQL 8.0.26
+
+_log = Logger()
+
+
+@dataclass(frozen=True, slots=True)
+class _Counters:
+    """The numbers of commits on the whole server that a replica has confirmed, and that have returned without."""
+
+    confirmed: int = 0
+    unconfirmed: int = 0
+
+    @classmethod
+    def of(cls, status: _Values) -> _Counters:
+        return cls(int(status.get("yes_tx", 0)), int(status.get("no_tx", 0)))
+
+    def are_all_confirmed_since(self, earlier: _Counters) -> bool:
+        was_reset = self.confirmed < earlier.confirmed  # by FLUSH STATUS, which could hide an increase
+        return self.unconfirmed == earlier.unconfirmed and not was_reset
+
+
+class _Values(dict[str, str]):
+    """The primary's variables in the answer to SHOW, by their names without :attr:`prefix`."""
+
+    def __init__(self, rows: Iterable[tuple[Any, ...]]) -> None:
+        self.prefix = "rpl_semi_sync_source"
+        for name, value in rows:
+            match = _NAME.fullmatch(name.lower())
+            if match:
+                self.prefix = match["prefix"]
+                self[match["rest"]] = value
+
+
+class SemiSync:
+    """Checks the commits of one session. All calls block, and raise the driver's errors.
+
+    Call :meth:`refresh` before the first commit.
+
+    Args:
+        session: a :class:`~twistedkv.storage.mysql.driver.Session`.
+    """
+
+    def __init__(self, session: Any, report: ReplicationReport) -> None:
+        self._session = session
+        self._report = report
+        self._has_binlog = session.settings.get("log_bin") == "ON"
+        self._replication = Replication.NOT_SET_UP
+        self._counters = _Counters()
+        self._read_s = -inf
+
+    def warn_of_timeout(self, database: str) -> None:
+        """Say how to keep the server from falling back to asynchronous replication, if it could."""
+        variables = _Values(self._session.execute(_VARIABLES))
+        if self._has_binlog and variables.get("enabled") == "ON" and int(variables["timeout"]) < LONG_TIMEOUT_MS:
+            _log.warn(
+                "{database}: semi-synchronous replication becomes asynchronous when no replica answers in time, and a "
+                "failover can then lose acknowledged writes; set {prefix}_timeout very high",
+                database=database,
+                prefix=variables.prefix,
+            )
+
+    def refresh(self) -> None:
+        """Read the server's state while this session has no unchecked commit."""
+        if self._may_be_set_up():
+            self._read()
+
+    def check_commit(self) -> None:
+        """Raise OperationalError if the server waits for replicas, but may not have done so for the last commit."""
+        if not self._may_be_set_up():
+            return
+        before = self._counters
+        if self._replication is Replication.SYNCHRONOUS:
+            self._counters = _Counters.of(_Values(self._session.execute(_COUNTERS)))
+            if self._counters.are_all_confirmed_since(before):
+                return
+        self._read()
+        if self._replication is Replication.SYNCHRONOUS and not self._counters.are_all_confirmed_since(before):
+            raise self._session.OperationalError(
+                "a commit on the server has returned without a replica's confirmation, for example after KILL QUERY; "
+                "check that a semi-synchronous replica is running"
+            )
+
+    def _may_be_set_up(self) -> bool:
+        was_set_up = self._replication is not Replication.NOT_SET_UP
+        return self._has_binlog and (was_set_up or monotonic() >= self._read_s + NOTICE_S)
+
+    def _read(self) -> None:
+        self._read_s = monotonic()
+        status = _Values(self._session.execute(_STATUS))
+        self._counters = _Counters.of(status)
+        self._replication, reason = self._interpret(status)
+        self._report.note(self._replication, reason)
+
+    def _interpret(self, status: _Values) -> tuple[Replication, str]:
+        """Whether commits wait, and if not, why."""
+        is_on, prefix = status.get("status") == "ON", status.prefix
+        if is_on and status["clients"] != "0":
+            return Replication.SYNCHRONOUS, ""
+        is_enabled = bool(status) and self._variable(f"{prefix}_enabled")
+        if not is_enabled:
+            return Replication.NOT_SET_UP, f"{prefix}_enabled is off; turn it on, also in the server's configuration"
+        # MariaDB's status stays on if this variable keeps it from waiting.
+        waits_alone = f"{prefix}_wait_no_{'slave' if prefix.endswith('master') else 'replica'}"
+        if not self._variable(waits_alone):
+            return Replication.SUSPENDED, f"replicas are missing or behind; start them, or turn on {waits_alone}"
+        if is_on:
+            return Replication.SYNCHRONOUS, ""
+        return Replication.SUSPENDED, f"no replica has answered in time; start one, or set {prefix}_timeout very high"
+
+    def _variable(self, name: str) -> bool:
+        ((value,),) = self._session.execute(f"SELECT @@{name}")
+        return bool(value)

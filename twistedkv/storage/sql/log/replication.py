@@ -1,0 +1,40 @@
+"""Tells the operator when a database server stops waiting for its replicas, and when it waits for them again."""
+
+from __future__ import annotations
+
+from enum import Enum, auto
+
+from twisted.logger import Logger
+
+_log = Logger()
+
+
+class Replication(Enum):
+    """Whether a commit waits until a replica has it."""
+
+    NOT_SET_UP = auto()
+    SYNCHRONOUS = auto()
+    SUSPENDED = auto()  # it is set up, but the server's settings let commits return without a replica
+
+
+class ReplicationReport:
+    """Logs each change of a database's :class:`Replication`, also from one session to the next."""
+
+    def __init__(self, database: str) -> None:
+        self._database = database
+        self._last = Replication.NOT_SET_UP
+
+    def note(self, replication: Replication, reason: str) -> None:
+        """Take the current state. ``reason`` says why commits do not wait, and what to do; unused if they wait."""
+        last, self._last = self._last, replication
+        if replication is last:
+            return
+        if replication is Replication.SYNCHRONOUS:
+            _log.info("{database}: writes are now acknowledged only when a replica has them", database=self._database)
+        else:
+            _log.warn(
+                "{database}: writes are now acknowledged without waiting for a replica, so a failover can lose them: "
+                "{reason}",
+                database=self._database,
+                reason=reason,
+            )
