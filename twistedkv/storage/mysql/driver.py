@@ -17,6 +17,7 @@ from pymysql import OperationalError as OperationalError
 from twistedkv.storage.mysql.advice import is_galera, number_of
 from twistedkv.storage.mysql.limits import MAX_PACKET_BYTES, TooLargeError, run_in_pieces
 from twistedkv.storage.mysql.prepared import PreparingConnection, Statement
+from twistedkv.storage.mysql.semisync import SemiSync
 from twistedkv.storage.mysql.url import MySQLURL, Server
 from twistedkv.storage.sql import liveness
 from twistedkv.storage.sql.liveness import Finding, Watch, traffic_of
@@ -42,6 +43,7 @@ class Session(PreparingConnection):
     def __init__(self, url: MySQLURL, host: str, port: int, client_flag: int = 0) -> None:
         self.settings: dict[str, str] = {}  # some of the server's variables; the dialect reads them
         self.watch = Watch(partial(OperationalError, _SERVER_LOST))
+        self.semi_sync: SemiSync | None = None  # checks the commits, in the sessions of the WAL and the CA
         self._closing = Lock()
         self._url = url
         self._server = Server(host, port)

@@ -289,6 +289,10 @@ class Dialect(ABC):
         """
         return self.engine_with(lambda connection: None)
 
+    def foreign_engine(self) -> Engine:
+        """Like :meth:`reading_engine`, for the tables of another program."""
+        return self.reading_engine()
+
     def begin_reading(self, connection: Connection, tables: Sequence[str]) -> None:
         """Begin a transaction that sees ``tables`` as they are at its first query, until the connection is closed."""
         self.end_call(connection)  # the level cannot change within a transaction
