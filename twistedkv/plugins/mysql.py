@@ -24,10 +24,8 @@ class MySQLPlugin:
         """Return a backend for this database."""
         from twistedkv.storage.mysql.log import MySQLWithLog  # slow to import, so only when needed
         from twistedkv.storage.sql.backend import SQLBackend
-        from twistedkv.storage.sql.log.table import WALDatabase
 
-        database = MySQLWithLog(parse(url))
-        return SQLBackend(database, WALDatabase(database, keyring=None))
+        return SQLBackend(MySQLWithLog(parse(url)))
 
     def location_of(self, url: str) -> str:
         return parse(url).shown(with_user=False)

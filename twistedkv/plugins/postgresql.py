@@ -26,11 +26,9 @@ class PostgreSQLPlugin:
         """Return a backend for this database. The URL means the same as for psql."""
         from twistedkv.storage.postgresql.dialect import url_with
         from twistedkv.storage.postgresql.log import PostgreSQLWithLog
-        from twistedkv.storage.sql.backend import SQLBackend
-        from twistedkv.storage.sql.log.table import WALDatabase  # slow to import, so only when needed
+        from twistedkv.storage.sql.backend import SQLBackend  # slow to import, so only when needed
 
-        database = PostgreSQLWithLog(url_with(parse(url).parameters))
-        return SQLBackend(database, WALDatabase(database, keyring=None))
+        return SQLBackend(PostgreSQLWithLog(url_with(parse(url).parameters)))
 
     def location_of(self, url: str) -> str:
         """With the user only if the URL names no database, because then the user's name selects it."""

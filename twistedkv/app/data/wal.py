@@ -35,7 +35,7 @@ def choose_location(config: Config, backend: Backend, directory: WALDirectory) -
         if database is None:
             raise BackendError(
                 f"{without_password(config.storage)} cannot store the write-ahead log; leave out --log-in-storage, or "
-                "set --storage to a PostgreSQL, MySQL or MariaDB database"
+                "set --storage to PostgreSQL, MySQL, MariaDB or a plugin's database that can"
             )
         return database.with_keyring(directory.keyring)
     if database is not None and database.exists():

@@ -55,6 +55,8 @@ from twistedkv.storage.sql.checks.rows import Gaps, add_checksums, check_entries
 from twistedkv.storage.sql.checks.tables import recreate_tables
 from twistedkv.storage.sql.commits import MARK, Commits, DatabaseChangedError
 from twistedkv.storage.sql.dialect import NO_LIMIT, Dialect, disconnect
+from twistedkv.storage.sql.log.dialect import LogDialect
+from twistedkv.storage.sql.log.table import WALDatabase
 from twistedkv.storage.sql.longkeys import restore
 from twistedkv.storage.sql.queries.sets import queries_of
 from twistedkv.storage.sql.reader import SQLReader
@@ -88,6 +90,8 @@ class SQLBackend:
         self.is_remote = dialect.is_remote
         self.takes_lazy_batches = True
         self.wal_location = wal_location
+        if wal_location is None and isinstance(dialect, LogDialect):
+            self.wal_location = WALDatabase(dialect, keyring=None)
         self.use_password_command = dialect.use_password_command if dialect.is_remote else None
         self.files = dialect.files
         self.recreate_tables = partial(recreate_tables, dialect) if dialect.is_remote else None

@@ -2,6 +2,9 @@
 
 It needs locks that belong to a session, that only one session of all servers can have, and that end with the session.
 :mod:`twistedkv.storage.sql.log.session` explains why that is enough.
+
+The abstract methods are all that a plugin has to write; ``docs/plugins.md`` has an example, and
+:mod:`twistedkv.storage.contract.log` has the tests. The caller ends the transactions that these methods begin.
 """
 
 from __future__ import annotations
@@ -15,7 +18,7 @@ from sqlalchemy import ColumnElement, Connection, Engine, Table, extract, insert
 from sqlalchemy.exc import SQLAlchemyError
 
 from twistedkv.storage.keyring import Keyring
-from twistedkv.storage.sql.dialect import Dialect, constant
+from twistedkv.storage.sql.dialect import Dialect, DirectDialect, constant
 from twistedkv.storage.sql.log.rows import WALRow, replay
 from twistedkv.storage.sql.schema import create_tables, has_own_table, raft_log, revisions
 from twistedkv.storage.wal.format import Recovered, WALContents
@@ -33,23 +36,26 @@ class MemberLock(Enum):
 class LogDialect(Dialect):
     """A type of database server that supports ``--log-in-storage`` and ``--standby``."""
 
+    is_remote = True
     max_append_bytes: int | None = None  # of entries in one row, unless there is only one
 
     @abstractmethod
     def lock_wal(self, connection: Any, wait_s: float) -> bool:
         """Set up a new driver connection for durable commits, and lock the WAL. Returns whether it got the lock.
 
+        Args:
+            wait_s: how long to wait while another session has the lock; 0 for a single attempt.
+
         Raises:
             BackendError: the server could lose commits, or give the lock to a second process.
         """
 
     @abstractmethod
-    def unlock_wal(self, connection: Connection) -> None:
-        """Release the lock. The server would only notice the end of the session a moment later."""
-
-    @abstractmethod
     def end_if_silent(self, silence_s: int) -> str:
-        """The statement that makes the server end this session if it receives nothing for so long."""
+        """The statement that makes the server end this session if it receives nothing for so long.
+
+        That must also hold in the middle of a transaction.
+        """
 
     @abstractmethod
     def held_locks(self, connection: Connection) -> set[MemberLock]:
@@ -61,15 +67,25 @@ class LogDialect(Dialect):
 
     @abstractmethod
     def lock_authority(self, connection: Connection) -> None:
-        """Wait for the lock of the member's CA, and keep it at least until the open transaction ends."""
+        """Wait for the lock of the member's CA, and keep it at least until the open transaction ends.
+
+        The next statement of that transaction must see what the previous holder of the lock has committed. Without
+        ``has_transactional_ddl``, the lock must last until the session ends.
+        """
 
     @abstractmethod
     def begin_watching(self, connection: Any, timeout_s: int) -> None:
         """Set up a new driver connection that locks neither the WAL nor the state, with a limit for each statement."""
 
-    @abstractmethod
+    def unlock_wal(self, connection: Connection) -> None:
+        """Release the lock before the session ends. Without this, the server releases it a moment later."""
+
     def keeps_session(self, error: SQLAlchemyError) -> bool:
-        """Whether it is certain that the server has rejected the statement, and that the session still exists."""
+        """Whether it is certain that the server has rejected the statement, and that the session still exists.
+
+        If not, the session is replaced. That is always safe, but the lock is free for a moment.
+        """
+        return False
 
     def watching_engine(self, timeout_s: int) -> Engine:
         """Create an engine for :meth:`begin_watching`."""
@@ -96,7 +112,8 @@ class LogDialect(Dialect):
     def create_tables(self, connection: Connection, tables: Sequence[Table]) -> None:
         """Create those of the tables that do not exist. A transaction is open before and after this call."""
         create_tables(connection, tables)
-        if not self.has_transactional_ddl:  # that has ended the transaction
+        # That may have ended the transaction. A driver begins the next one itself, except in autocommit mode.
+        if not self.has_transactional_ddl and isinstance(self, DirectDialect):
             connection.exec_driver_sql("BEGIN")
 
     def has_wal(self, connection: Connection) -> bool:
@@ -112,7 +129,14 @@ class LogDialect(Dialect):
 
     def wal_writer(self, connection: Connection) -> Callable[[WALRow], object]:
         """A function that commits one row in this session, or raises SQLAlchemyError. Each write waits for it."""
-        return lambda row: connection.execute(insert(raft_log), row._asdict())
+        statement = insert(raft_log)
+
+        def write(row: WALRow) -> None:
+            with self.transaction(connection):
+                connection.execute(statement, row._asdict())
+            self.check_commit(connection)
+
+        return write
 
     def wal_rows(self, connection: Connection) -> Generator[WALRow, None, None]:
         """All rows of the WAL, in order. They are not all in memory at once."""

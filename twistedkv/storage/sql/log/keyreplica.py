@@ -1,7 +1,7 @@
 """The keys of a member that another process serves, which a standby loads before it takes over.
 
-The rows are read in order of their revision, as at a start, and later the new ones. Each statement is a transaction of
-its own, so this neither holds back a vacuum nor keeps a lock. Only one thing is not in the new rows: a compaction may
+The rows are read in order of their revision, as at a start, and later the new ones. No transaction outlasts a
+step, so this neither holds back a vacuum nor keeps a lock. Only one thing is not in the new rows: a compaction may
 have deleted a tombstone before it was read. It has then deleted the older rows of that key, too. So after each
 compaction at a revision that was not read yet, keys without a row are removed.
 
@@ -106,6 +106,7 @@ class KeyReplica:
             if step is None:
                 self._steps = self._update(self._connection)
                 step = next(self._steps)
+            self._database.end_call(self._connection)
         except (ImportError, SQLAlchemyError) as error:  # ImportError: the driver is not installed
             self.close()
             raise ReplicaError(self._database.explain(error)) from error

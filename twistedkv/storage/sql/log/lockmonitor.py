@@ -33,13 +33,15 @@ class LockMonitor:
                 self._engine = self._database.watching_engine(STATEMENT_TIMEOUT_S)
             if self._connection is None:
                 self._connection = self._engine.connect()
-            return self._database.held_locks(self._connection)
+            held = self._database.held_locks(self._connection)
+            self._database.end_call(self._connection)  # or the next call could get the same answer
         except (ImportError, SQLAlchemyError) as error:  # ImportError: the driver is not installed
             self.close()
             raise BackendError(self._database.explain(error)) from error
         except BackendError:
             self.close()
             raise
+        return held
 
     def close(self) -> None:
         """Disconnect. The next call of :meth:`held` connects again."""

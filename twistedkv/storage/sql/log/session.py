@@ -25,7 +25,7 @@ from sqlalchemy import Connection, CursorResult, Executable, delete, insert, sel
 from sqlalchemy.exc import SQLAlchemyError
 
 from twistedkv.errors import MustStopError
-from twistedkv.storage.backend import DatabaseInUseError
+from twistedkv.storage.backend import BackendError, DatabaseInUseError
 from twistedkv.storage.sql.dialect import disconnect
 from twistedkv.storage.sql.log.dialect import LogDialect
 from twistedkv.storage.sql.log.rows import WALRow
@@ -36,6 +36,7 @@ OWNED_S: Final = 1.5
 TAKEOVER_S: Final = 2.0  # longer, because clocks differ
 SILENCE_S: Final = 5
 LOCK_WAIT_S: Final = 20.0  # at a start; longer than the server needs to detect a lost client
+STATEMENT_TIMEOUT_S: Final = 5  # for reading who has taken over
 
 _STOPPED: Final = "stopped "  # before the name of a process that has closed the WAL, and so can never use it again
 _OWNER: Final = select(raft_log_owner.c.process)
@@ -55,15 +56,19 @@ class WALTakenError(MustStopError):
         super().__init__(f"{database}: another process has taken over the Raft log of this member")
 
 
+class _LockedError(Exception):
+    """Another session has the lock of the WAL."""
+
+
 class WALSession:
     """The session of one process. A lost session is replaced, unless another process has taken the lock meanwhile.
 
-    All calls block, except :attr:`is_owned`. Only one thread may use it at a time.
+    All calls block, except :attr:`is_owned`. Only one thread may use it at a time. No call leaves a transaction open.
     """
 
     def __init__(self, database: LogDialect) -> None:
         self.database = database
-        self._engine = database.engine_with(self._begin)
+        self._engine = database.engine_with(self._lock)
         self._connection: Connection | None = None
         self._insert: Callable[[WALRow], object] | None = None
         self._ends_if_silent = False  # the server ends the session if it receives nothing
@@ -89,6 +94,11 @@ class WALSession:
         """How much longer this process has to wait, because the last owner may not know yet that it was replaced."""
         return max(self._owned_from_s - now_s(), 0.0)
 
+    @property
+    def _has_taken_over(self) -> bool:
+        """Whether this process has owned the WAL at any time."""
+        return self._owned_from_s != inf
+
     def connect(self) -> Connection:
         """Begin a session and acquire the lock of the WAL.
 
@@ -97,10 +107,16 @@ class WALSession:
             WALTakenError: another process has the lock, and this process had it before.
             WALUnavailableError: the server has not noticed yet that this process has lost its last session.
         """
-        self._connection = self._engine.connect()
-        self._insert = self.database.wal_writer(self._connection)
+        try:
+            connection = self._engine.connect()
+        except _LockedError:
+            raise self._refusal() from None
+        self._connection = connection
+        self._insert = self.database.wal_writer(connection)
         self._ends_if_silent = False
-        return self._connection
+        if self._has_taken_over:  # the process may be suspended before the next confirmation
+            self._limit_silence(connection)
+        return connection
 
     def take_over(self) -> None:
         """Register this process as the owner of the WAL.
@@ -116,6 +132,7 @@ class WALSession:
         if not _has_stopped(former):
             self._owned_from_s += TAKEOVER_S
             self._former_remains = not self.database.end_state_session(connection)
+            connection.rollback()  # a refusal of the server may have aborted the transaction
 
     def check_owner(self, connection: Connection) -> None:
         """Check that no other process has owned the WAL between the last session and this one. Runs in a transaction.
@@ -130,10 +147,11 @@ class WALSession:
             self._register(connection)
 
     def execute(self, statement: Executable) -> CursorResult[Any]:
-        """Execute a statement in a session that is connected. An answer shows that this process still owns the WAL."""
+        """Commit a statement in a session that is connected. An answer shows that this process still owns the WAL."""
         assert self._connection is not None
         sent_s = now_s()
-        result = self._connection.execute(statement)
+        with self.database.transaction(self._connection):
+            result = self._connection.execute(statement)
         self.database.check_commit(self._connection)
         self._owned_until_s = sent_s + OWNED_S
         return result
@@ -149,11 +167,11 @@ class WALSession:
         """Send a statement, and have the server end the session if no further statement follows in time."""
         assert self._connection is not None
         if not self._ends_if_silent:
-            self._connection.exec_driver_sql(self.database.end_if_silent(SILENCE_S))
-            self._ends_if_silent = True
+            self._limit_silence(self._connection)
         sent_s = now_s()
         self.database.confirm(self._connection)
         self.database.check_commit(self._connection)
+        self.database.end_call(self._connection)
         self._owned_until_s = sent_s + OWNED_S
 
     def failed(self, error: SQLAlchemyError) -> None:
@@ -178,13 +196,25 @@ class WALSession:
         """End the session for good. If that succeeds, the next owner need not wait."""
         self._owned_until_s = 0.0
         if self._connection is not None:
-            with suppress(SQLAlchemyError):
-                if not (self.wait_s or self._former_remains):  # else the next owner has to deal with the former one
-                    self.database.skip_replicas(self._connection)  # a failover may lose this
-                    self._connection.execute(update(raft_log_owner).values(process=_STOPPED + self._process))
-                self.database.unlock_wal(self._connection)
+            with suppress(BackendError, SQLAlchemyError):
+                self._hand_over(self._connection)
         self.disconnect()
         self._engine.dispose()
+
+    def _hand_over(self, connection: Connection) -> None:
+        """Register that this process has stopped, and release the lock."""
+        connection.rollback()  # what an error has interrupted must not be committed below
+        if not (self.wait_s or self._former_remains):  # else the next owner has to deal with the former one
+            with self.database.transaction(connection):
+                self.database.skip_replicas(connection)  # a failover may lose this
+                connection.execute(update(raft_log_owner).values(process=_STOPPED + self._process))
+        self.database.unlock_wal(connection)
+
+    def _limit_silence(self, connection: Connection) -> None:
+        """Have the server end this session if it receives nothing for :data:`SILENCE_S`."""
+        with self.database.transaction(connection):  # a rollback may undo a setting
+            connection.exec_driver_sql(self.database.end_if_silent(SILENCE_S))
+        self._ends_if_silent = True
 
     def _register(self, connection: Connection) -> str:
         """Register this process as the owner, and return the former one, or an empty string."""
@@ -201,24 +231,24 @@ class WALSession:
         """
         return registered == self._process or (registered == self._former and _has_stopped(registered))
 
-    def _begin(self, connection: Any) -> None:
-        """Set up a new driver connection."""
-        is_first = self._owned_from_s == inf  # this process has not owned the WAL yet
-        if self.database.lock_wal(connection, LOCK_WAIT_S if is_first else 0.0):
-            self._locked_s = now_s()
-            if not is_first:  # the process may be suspended before the next confirmation
-                connection.cursor().execute(self.database.end_if_silent(SILENCE_S))
-            return
-        if is_first:
+    def _lock(self, connection: Any) -> None:
+        """Set up a new driver connection. No connection of the engine exists without the lock."""
+        if not self.database.lock_wal(connection, 0.0 if self._has_taken_over else LOCK_WAIT_S):
+            raise _LockedError
+        self._locked_s = now_s()
+
+    def _refusal(self) -> Exception:
+        """Find out why another session has the lock, and return the error for :meth:`connect`."""
+        name = self.database.display_url
+        if not self._has_taken_over:
             reason = "another process uses the Raft log of this member; stop it, or add --standby to wait until it ends"
-            raise DatabaseInUseError(f"{self.database.display_url}: {reason}")
-        cursor = connection.cursor()
-        cursor.execute(str(_OWNER.compile(self._engine)))
-        (registered,) = cursor.fetchone() or ("",)
+            return DatabaseInUseError(f"{name}: {reason}")
+        with self.database.watching_engine(STATEMENT_TIMEOUT_S).connect() as connection:
+            registered = connection.execute(_OWNER).scalar() or ""
         if not self._was_last(registered):
-            raise WALTakenError(self.database.display_url)
+            return WALTakenError(name)
         reason = "the server has not noticed yet that this member has lost its last session"
-        raise WALUnavailableError(f"the log's database is unavailable: {self.database.display_url}: {reason}")
+        return WALUnavailableError(f"the log's database is unavailable: {name}: {reason}")
 
 
 def _has_stopped(registered: str) -> bool:

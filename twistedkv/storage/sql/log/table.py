@@ -186,6 +186,7 @@ class WALTable(DurableWAL):
             self._keep([row])
         written = select(database.unix_time(raft_log.c.written)).where(raft_log.c.number == self._last)
         contents.recovered.written_s = float(connection.execute(written).scalar_one())
+        database.end_call(connection)
         self._key_ids = contents.key_ids
         self._resume(contents.recovered, contents.last_index)
         self._end_segment_if_replaced()
