@@ -7,9 +7,10 @@ from twisted.logger import capturedLogs, formatEvent
 from tests.mysql.logcase import OnServer
 from tests.support.mysql import MYSQLD
 from tests.support.servers import waltable
-from tests.support.servers.waltable import persist
 from tests.support.walcase import entries
 from twistedkv.storage.backend import BackendError
+from twistedkv.storage.contract.log import LogContract
+from twistedkv.storage.contract.log.case import persist
 from twistedkv.storage.wal.base import WALUnavailableError
 from twistedkv.storage.wal.format import Recovered
 
@@ -18,7 +19,7 @@ class WALTableContractTests(waltable.ContractMixin, OnServer):
     """The contract."""
 
 
-class LocationTests(waltable.LocationMixin, OnServer):
+class LocationTests(waltable.WALTableCase, OnServer):
     """Creating and reading a log."""
 
     def test_interrupted_creation(self) -> None:
@@ -36,7 +37,7 @@ class LocationTests(waltable.LocationMixin, OnServer):
         self.assertIn("InnoDB", str(self.assertRaises(BackendError, self.open)))
 
 
-class SessionTests(waltable.SessionMixin, OnServer):
+class SessionTests(waltable.WALTableCase, OnServer):
     """Lost sessions."""
 
     def test_settings_of_the_server_change(self) -> None:
@@ -64,8 +65,8 @@ class SessionTests(waltable.SessionMixin, OnServer):
         self.assertIn(name.replace("enabled", "timeout"), " ".join(map(formatEvent, events)))
 
 
-class OwnerTests(waltable.OwnerMixin, OnServer):
-    """The time limits of an owner."""
+class LogContractTests(waltable.WALTableCase, LogContract, OnServer):
+    """The contract of a dialect that holds the log."""
 
 
 class ServerLossTests(waltable.ServerLossMixin, OnServer):

@@ -8,6 +8,7 @@ from tests.postgresql.logcase import OnServer
 from tests.support.servers import waltable
 from tests.support.servers.postgresql import refusing_port
 from twistedkv.storage.backend import BackendError
+from twistedkv.storage.contract.log import LogContract
 from twistedkv.storage.postgresql.log import PostgreSQLWithLog
 from twistedkv.storage.sql.log.table import WALDatabase
 from twistedkv.storage.wal.format import Recovered
@@ -17,7 +18,7 @@ class WALTableContractTests(waltable.ContractMixin, OnServer):
     """The contract."""
 
 
-class LocationTests(waltable.LocationMixin, OnServer):
+class LocationTests(waltable.WALTableCase, OnServer):
     """Creating and reading a log."""
 
     def test_an_unreachable_server(self) -> None:
@@ -31,12 +32,8 @@ class LocationTests(waltable.LocationMixin, OnServer):
             self.assertNotIn("\n", error)
 
 
-class SessionTests(waltable.SessionMixin, OnServer):
-    """Lost sessions."""
-
-
-class OwnerTests(waltable.OwnerMixin, OnServer):
-    """The time limits of an owner."""
+class LogContractTests(waltable.WALTableCase, LogContract, OnServer):
+    """The contract of a dialect that holds the log."""
 
 
 class ServerLossTests(waltable.ServerLossMixin, OnServer):

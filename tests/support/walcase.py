@@ -11,23 +11,11 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from twistedkv.raft.messages import Entry, HardState
-from twistedkv.storage.wal.base import DurableWAL
+from twistedkv.storage.contract.log.case import SMALL as SMALL
+from twistedkv.storage.contract.log.case import entries as entries
+from twistedkv.storage.contract.log.case import fill as fill
 from twistedkv.storage.wal.disk import Disk
 from twistedkv.storage.wal.files import WAL, Recovered
-
-SMALL = 4096
-
-
-def entries(first: int, count: int, term: int = 1, size: int = 10) -> list[Entry]:
-    """``count`` entries from index ``first`` on, each with different data."""
-    return [Entry(term, index, f"{term}/{index}:".encode().ljust(size, b"x")) for index in range(first, first + count)]
-
-
-def fill(wal: DurableWAL, first: int, last: int) -> None:
-    """Append entries of 500 bytes with these indexes, one in each record."""
-    for index in range(first, last + 1):
-        wal.append(HardState(1, 1, index - 1), entries(index, 1, size=500))
 
 
 class FaultyDisk(Disk):
