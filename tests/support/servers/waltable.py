@@ -26,6 +26,8 @@ from twistedkv.storage.wal.format import RecordType, Recovered, encode_append, e
 class WALTableCase(LogCase):
     """A database for each test. The test case has ``new_place``."""
 
+    clock_error_s = 0.0  # the server is on this machine
+
     def setUp(self) -> None:
         self.place = self.new_place()
         super().setUp()

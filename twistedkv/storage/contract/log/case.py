@@ -57,6 +57,8 @@ def persist(wal: DurableWAL, hard_state: HardState | None, new: list[Entry]) -> 
 class LogCase(_Base):
     """Closes what a test has opened. Each test starts with an empty database."""
 
+    clock_error_s = 60.0  # of the server's times, compared with this machine's; less than any time zone's offset
+
     def make_dialect(self) -> LogDialect:
         """Return a new dialect. All dialects of a test must have the same database."""
         raise NotImplementedError

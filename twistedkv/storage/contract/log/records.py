@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from datetime import timedelta
 from time import time  # noqa: TID251 - the server uses the clock of the system
-from typing import Final
 
 from sqlalchemy import delete, func, select, update
 
@@ -14,8 +13,6 @@ from twistedkv.storage.sql.log import table
 from twistedkv.storage.sql.log.dialect import ROWS_PER_PAGE
 from twistedkv.storage.sql.schema import raft_log
 from twistedkv.storage.wal.format import Recovered, WALDamagedError
-
-CLOCK_ERROR_S: Final = 60  # between the server and this machine; less than the offset of any time zone
 
 
 class StoredLogContract(LogCase):
@@ -91,8 +88,8 @@ class StoredLogContract(LogCase):
         wal.close()
         wal, recovered = self.open()
         wal.close()
-        self.assertGreater(recovered.written_s, before_s - CLOCK_ERROR_S)
-        self.assertLess(recovered.written_s, after_s + CLOCK_ERROR_S)
+        self.assertGreaterEqual(recovered.written_s, before_s - self.clock_error_s)
+        self.assertLessEqual(recovered.written_s, after_s + self.clock_error_s)
         last = raft_log.c.number == 2
         with self.other_transaction() as connection:
             written = connection.execute(select(raft_log.c.written).where(last)).scalar_one()
