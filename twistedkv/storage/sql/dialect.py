@@ -237,10 +237,16 @@ class Dialect(ABC):
         Raises:
             DatabaseInUseError: :attr:`lock_wait_s` is over, or :meth:`interrupt` was called.
         """
-        end_s = monotonic() + self.lock_wait_s
+        if not self.try_lock(connection, query, self.lock_wait_s):
+            raise DatabaseInUseError(f"{self.display_url}: {IN_USE}")
+
+    def try_lock(self, connection: Any, query: str, wait_s: float) -> bool:
+        """Like :meth:`wait_for_lock`, but wait for up to ``wait_s``, and return whether the session has the lock."""
+        end_s = monotonic() + wait_s
         while not _ask(connection, query):
             if monotonic() >= end_s or self._interrupted.wait(ATTEMPT_INTERVAL_S):
-                raise DatabaseInUseError(f"{self.display_url}: {IN_USE}")
+                return False
+        return True
 
     @contextmanager
     def transaction(self, connection: Connection) -> Iterator[None]:

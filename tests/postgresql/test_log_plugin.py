@@ -1,0 +1,11 @@
+"""The plugin with a log in ``docs/plugins.md``. ``tests/long/test_log_plugin.py`` has more drivers and faults."""
+
+from __future__ import annotations
+
+from tests.support.servers.logplugin import LogPluginCase, LogPluginMixin
+
+
+class Psycopg2Tests(LogPluginMixin, LogPluginCase):
+    """This driver returns ``memoryview`` for bytes, and sends no COMMIT in autocommit mode."""
+
+    driver = "psycopg2"
