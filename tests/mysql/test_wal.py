@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from tests.mysql.logcase import OnServer
 from tests.support.servers import waltable
-from tests.support.servers.waltable import persist
 from tests.support.walcase import entries
 from twistedkv.storage.backend import BackendError
+from twistedkv.storage.contract.log import LogContract
+from twistedkv.storage.contract.log.case import persist
 from twistedkv.storage.mysql.log import MySQLWithLog
 from twistedkv.storage.mysql.url import parse
 from twistedkv.storage.sql.backend import SQLBackend
@@ -19,7 +20,7 @@ class WALTableContractTests(waltable.ContractMixin, OnServer):
     """The contract."""
 
 
-class LocationTests(waltable.LocationMixin, OnServer):
+class LocationTests(waltable.WALTableCase, OnServer):
     """Creating and reading a log."""
 
     def test_interrupted_creation(self) -> None:
@@ -47,7 +48,7 @@ class LocationTests(waltable.LocationMixin, OnServer):
         self.assertIn(self.place.name, str(self.assertRaises(BackendError, namesake.create, Recovered(b"meta"))))
 
 
-class SessionTests(waltable.SessionMixin, OnServer):
+class SessionTests(waltable.WALTableCase, OnServer):
     """Lost sessions."""
 
     def test_settings_of_the_server_change(self) -> None:
@@ -64,8 +65,8 @@ class SessionTests(waltable.SessionMixin, OnServer):
             persist(wal, None, entries(index, 1))
 
 
-class OwnerTests(waltable.OwnerMixin, OnServer):
-    """The time limits of an owner."""
+class LogContractTests(waltable.WALTableCase, LogContract, OnServer):
+    """The contract of a dialect that holds the log."""
 
 
 class ServerLossTests(waltable.ServerLossMixin, OnServer):

@@ -34,13 +34,15 @@ class LockMonitor:
             if self._connection is None:
                 self._connection = self._engine.connect()
             self._database.check_role(self._connection)
-            return self._database.held_locks(self._connection)
+            held = self._database.held_locks(self._connection)
+            self._database.end_call(self._connection)  # or the next call could get the same answer
         except (ImportError, SQLAlchemyError) as error:  # ImportError: the driver is not installed
             self.close()
             raise BackendError(self._database.explain(error)) from error
         except BackendError:
             self.close()
             raise
+        return held
 
     def close(self) -> None:
         """Disconnect. The next call of :meth:`held` connects again."""
