@@ -104,6 +104,12 @@ class SabotageTests(SynchronousTestCase):
             text = self.caught(Parts(), **WRONG_CLOCKS)
         self.assertRegex(text.splitlines()[-1], "lost the record|wrong dates|forced|has expired")
 
+    def test_a_restore_that_broke_off(self) -> None:
+        """A member that does not compare its tables replays its log onto rows that have those changes already."""
+        plan = {"faults": ("lost database",), "fault_pause_s": 1.5, "sqlite": True, "size": 3, "snapshot_count": 1000}
+        with sabotage.LACKING["check-of-the-moment"]():
+            self.caught(Parts(), reconfigures=False, ordeal="", **plan)
+
     def test_a_forgotten_vote(self) -> None:
         """A member that does not store its vote can vote twice in a term if it restarts in between."""
         plan = {"fault_pause_s": 1.0, "deadly_votes": True, "pre_vote": False, "size": 3, "watchers": 1, "owners": 0}

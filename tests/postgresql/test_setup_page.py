@@ -7,12 +7,13 @@ from urllib.parse import urlencode
 
 from tests import ROOT
 from tests.support.documentation import DocumentationCase, blocks
+from tests.support.servers.cluster import until
 from tests.support.servers.postgresql import Server, connect
 
 
 class SetupPageTests(DocumentationCase):
     def test_setup(self) -> None:
-        """The SQL creates a role and a database that the member can use."""
+        """The SQL creates a role and a database that the member can use, and a dump is restored."""
         database = Server()
         self.addCleanup(database.remove)
         query = urlencode({"host": database.directory})
@@ -24,4 +25,8 @@ class SetupPageTests(DocumentationCase):
             with closing(connect(database.url.set(username="admin", database=name))) as connection:
                 for statement in setup.split(";\n"):
                     connection.execute(statement)
-        self.run_page(page)
+        before, heading, after = page.partition("## Restoring a dump")
+        self.run_page(before)
+        with closing(connect(database.url.set(username="kv", database="kv"))) as connection:
+            until("the tables have the member", lambda: connection.execute("SELECT 1 FROM bucket_members").fetchall())
+        self.run_page(heading + after)

@@ -36,10 +36,12 @@ from twistedkv.server.core.readmemory import Ledger
 from twistedkv.server.core.reads import ReadIndexQueue
 from twistedkv.server.core.watchdog import Watchdog
 from twistedkv.server.membership.address import PeerAddress
+from twistedkv.server.snapshot import load
 from twistedkv.server.watch.hub import WatchHub
 from twistedkv.state.apply import Loaded
 from twistedkv.state.v2.history import V2History
 from twistedkv.storage.backend import BackendError, DamagedError
+from twistedkv.storage.sql.backend import SQLBackend
 from twistedkv.storage.wal.files import WAL, Recovered
 
 
@@ -197,6 +199,7 @@ LACKING: dict[str, Callable[[], MonkeyPatcher]] = {
         "backup-of-trust": [(TrustBackup, "check", _nothing)],
         "second-look": [(Healer, "_examine", _believe_the_first_error)],
         "retention-by-the-log": [(retention, "positions_of", _positions_by_time)],
+        "check-of-the-moment": [(load, "check_store", _nothing), (SQLBackend, "quick_check", _nothing)],
         "confirmed-heartbeat": [(Leases, "renew", _renew_unconfirmed)],
     }.items()
 }

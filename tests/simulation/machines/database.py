@@ -16,6 +16,7 @@ from typing import Any
 from sqlalchemy import make_url
 
 from tests.simulation.machines.condition import Device
+from tests.simulation.machines.dumps import restore_some_tables
 from twistedkv.app.data.directory import DATABASE_NAME
 from twistedkv.storage.backend import BackendError, Batch, DamagedError, UnreadableError
 from twistedkv.storage.memory import MemoryBackend
@@ -210,7 +211,9 @@ class SQLiteDatabase(Database):
         super().crash(random, power_cut)
 
     def lose(self, random: Random) -> None:
-        """Delete the file, cut it short, overwrite it, or put an old copy in its place."""
+        """Delete the file, cut it short, overwrite it, or put an old copy in its place, or in that of some tables."""
+        if random.random() < 0.5 and restore_some_tables(self.path, self._old_copy, random):
+            return
         content = self._contents().get(self.path, b"")
         for path in (*self._files, self.path.with_name(f"{DATABASE_NAME}-shm")):
             path.unlink(missing_ok=True)

@@ -110,8 +110,9 @@ def check_continues(config: Config, meta: Meta, wal: Recovered) -> None:
     if applied > wal.last_index:
         raise MismatchError(
             f"{storage} is newer than its write-ahead log: it is at index {applied}, the log at {wal.last_index}. The "
-            "log is an old copy, or has lost its end. If there is no later copy, replace this member or, if it is the "
-            "only one, start it once with --force-new-cluster to continue from the database"
+            "log is an old copy, or has lost its end, as in a dump that was inconsistent or restored only in part. If "
+            "there is no better copy, replace this member or, if it is the only one, start it once with "
+            "--force-new-cluster to continue from the database"
         )
     position = applied - wal.snapshot.index
     in_log = wal.entries[position - 1].term if position else wal.snapshot.term

@@ -29,11 +29,12 @@ from twistedkv.server.core.installer import finish_installation
 from twistedkv.server.ids import new_history
 from twistedkv.server.snapshot.load import load_state
 from twistedkv.state.apply import Loaded
-from twistedkv.storage.backend import Backend
+from twistedkv.storage.backend import Backend, TimedBackend
 from twistedkv.storage.capabilities import Capabilities
 from twistedkv.storage.encryption.database import encrypted
 from twistedkv.storage.encryption.sources import keyring_of
 from twistedkv.storage.keyring import Keyring
+from twistedkv.storage.mvcc.moment import times_repair
 from twistedkv.storage.wal.base import DiskFullError, DurableWAL, WALLocation
 from twistedkv.storage.wal.directory import WALDirectory
 from twistedkv.storage.wal.files import Recovered
@@ -145,6 +146,7 @@ class StorageService(Service):
             else:
                 loaded = await self._load(backend)
         self._check(loaded, log)
+        loaded = await self.worker.run(_with_fitting_times, backend, loaded)
         log = await self._move_wal(log, directory, location)
         recovered = await self._adapt_wal(loaded, log)
         identity = Metadata.FromString(recovered.metadata)
@@ -257,6 +259,25 @@ class StorageService(Service):
             urls = tuple(map(str, config.initial_advertise_peer_urls))
             recovered = await run(force_alone, log.wal, recovered, loaded.membership, applied.index, me, urls)
         return recovered
+
+
+def _with_fitting_times(backend: Backend, loaded: Loaded) -> Loaded:
+    """Repair the times of revisions if they are from another moment than the rest of the database. Blocks."""
+    replace_times = Capabilities.of(backend).replace_times
+    if replace_times is None or not isinstance(backend, TimedBackend):
+        return loaded
+    repair = times_repair(loaded.meta, backend.last_time())
+    if repair is None:
+        return loaded
+    replace_times(repair.first, repair.times)
+    _log.warn(
+        "revision_times is from another moment than the other tables: {reason}. The keys are not affected, but the "
+        "revisions from {first} on may be dated too late",
+        reason=repair.reason,
+        first=repair.first,
+    )
+    last = backend.last_time()
+    return loaded._replace(last_second=last.second if last else 0)
 
 
 def _warn_if_unsafe(config: Config) -> None:

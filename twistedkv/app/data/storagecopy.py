@@ -15,11 +15,14 @@ from twistedkv.app.data.directory import DataDirectoryError, is_ours
 from twistedkv.app.data.stopped import kept_if_complete, locked, locked_wal, read_wal, unless_running
 from twistedkv.app.data.urls import keeps_data, open_backend, record_storage, storage_place, without_password
 from twistedkv.app.data.wal import location_in
+from twistedkv.server.integrity.check import log_mismatch
 from twistedkv.state.apply import META_APPLIED_INDEX
 from twistedkv.storage.backend import Backend, BackendError, Bucket, TimedBackend
 from twistedkv.storage.copying import OnRow, copy_database, hash_database, is_empty
 from twistedkv.storage.encryption.database import needed_keys
-from twistedkv.storage.keyring import Keyring
+from twistedkv.storage.keyring import META_ENCRYPTION, Keyring
+from twistedkv.storage.mvcc.loading import load
+from twistedkv.storage.mvcc.moment import MixedStateError, check_store
 from twistedkv.storage.sql.backend import SQLBackend
 from twistedkv.storage.wal.base import WALLocation
 from twistedkv.storage.wal.directory import WALDirectory
@@ -159,6 +162,15 @@ def _check_source(old: _Database, wal: _WALCopy | None, keyring: Keyring | None)
     # A member that was killed within its first second has everything in the WAL.
     if wal is None and META_APPLIED_INDEX not in meta:
         raise BackendError(f"{old.name}: no member has its data here")
+    mismatch = None if wal is None else log_mismatch(meta, wal.contents)
+    if mismatch is not None:
+        raise MixedStateError(f"the log in {old.name} does not continue its data: {mismatch}")
+
+
+def _check_state(copy: _Database) -> None:
+    """Check that the data is of one moment. This reads the copy, because only its index by key is certainly right."""
+    is_encrypted = META_ENCRYPTION in copy.backend.records(Bucket.META)
+    check_store(copy.backend, load(copy.backend, limit_bytes=0), returns_ciphertext=is_encrypted)
 
 
 @contextmanager
@@ -168,6 +180,7 @@ def _copied_data(old: _Database, new: _Database, progress: OnRow) -> Iterator[by
     try:
         if hash_database(new.backend, progress) != digest:
             raise BackendError(f"{new.name} did not store the data of {old.name} correctly, and was emptied again")
+        _check_state(new)
         yield digest
     except BaseException:
         new.backend.replace(())
@@ -180,6 +193,7 @@ def _accept_equal_data(old: _Database, new: _Database, progress: OnRow) -> bytes
     digest = _common_hash(old, new, progress)
     if digest is None:
         raise _has_data(new)
+    _check_state(new)
     new.backend.sync()
     return digest
 

@@ -114,7 +114,11 @@ class Examiner:
         return Finding(Verdict.DAMAGED, error=error)
 
     async def _load(self, backend: Backend, wal: Recovered, preloader: KeyPreloader | None) -> Loaded:
-        await self.worker.run(backend.open)
+        try:
+            await self.worker.run(backend.open)
+        except DamagedError:
+            await self._check_remains(wal)
+            raise
         # First, so that a database of somebody else is refused even if it is damaged.
         meta = await self.worker.run(backend.records, Bucket.META)
         checks.check_owner(self.config, meta, wal, self.wal_location)
@@ -124,6 +128,17 @@ class Examiner:
         keys = await preloader.finish() if preloader else None
         with self.while_loading():
             return await self.worker.run(load_state, backend, self.config, keys)
+
+    async def _check_remains(self, wal: Recovered) -> None:
+        """Refuse a log in a database that is only partly restored, if the log was cut, too. It must heal nothing."""
+        from twistedkv.storage.sql.checks.tables import remaining_meta  # slow to import, so only when needed
+        from twistedkv.storage.sql.log.table import WALDatabase
+
+        if isinstance(self.wal_location, WALDatabase):
+            meta = await self.worker.run(remaining_meta, self.wal_location.database)
+            checks.check_owner(self.config, meta, wal, self.wal_location)
+            if checks.is_ahead(meta, wal):
+                checks.check_continues(self.config, meta, wal)
 
     async def _read_all(self, backend: Backend, wal: Recovered) -> Loaded:
         loaded = await self._load(backend, wal, None)

@@ -48,6 +48,7 @@ from twistedkv.storage.backend import (
 from twistedkv.storage.capabilities import Capabilities
 from twistedkv.storage.encryption.database import encrypted
 from twistedkv.storage.keyring import Keyring
+from twistedkv.storage.mvcc.moment import MixedStateError
 from twistedkv.storage.wal.base import DurableWAL
 from twistedkv.storage.wal.format import Recovered, WALError
 from twistedkv.waiting.periodic import PeriodicCall
@@ -323,6 +324,8 @@ class Healer:
             if self._is_proven and self._now_s() >= end_s:
                 advice = await self._advice()
                 await self.worker.run(delete_note, self.config.data_dir)  # the operator may put a good copy in place
+                if isinstance(self._finding.error, MixedStateError):
+                    advice = f"restore all tables from one consistent dump, or {advice}"
                 raise BackendError(f"{problem}, so {advice}")
             if (was_running or not self._is_proven) and self._is_advice_due():
                 message = "healing: {problem}. Nothing was deleted. Unless the error passes, {advice}"

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import closing
 from typing import Final, NamedTuple, cast
 
+from twistedkv.pb.etcdserver_pb2 import Metadata
+from twistedkv.server.ids import META_CLUSTER, META_HISTORY, META_MEMBER
 from twistedkv.server.integrity.faults import Faults, Repair
 from twistedkv.server.integrity.history import HistoryCheck
 from twistedkv.server.integrity.records import check_records, number
-from twistedkv.state.apply import META_APPLIED_INDEX, META_INSTALLED
+from twistedkv.state.apply import META_APPLIED_INDEX, META_APPLIED_TERM, META_INSTALLED
 from twistedkv.storage.backend import (
     MAX_MAIN,
     Backend,
@@ -23,11 +25,12 @@ from twistedkv.storage.backend import (
 )
 from twistedkv.storage.encryption.database import EncryptedBackend, needed_keys
 from twistedkv.storage.keyring import Keyring
+from twistedkv.storage.mvcc.moment import check_last_row, check_live_keys, times_repair
 from twistedkv.storage.mvcc.store import META_COMPACTED, META_REVISION
 from twistedkv.storage.paging import scan_page
 from twistedkv.storage.sql.backend import SQLBackend
 from twistedkv.storage.sql.reader import SQLReader
-from twistedkv.storage.wal.format import WALDamagedError
+from twistedkv.storage.wal.format import Recovered, WALDamagedError
 
 OnRevision = Callable[[int, int], None]  # called with the revision reached so far, and the last one
 
@@ -118,7 +121,10 @@ def _check_content(
         rows = scan_page(source, rows[-1].revision + 1, last_of(MAX_MAIN), _ROWS_AT_A_TIME).rows
     history.finish(records[Bucket.LEASES])
     if getattr(source, "scan_times", None):
-        _check_times(cast(TimedBackend, source), revision, faults)
+        _check_times(cast(TimedBackend, source), meta, faults)
+    if not faults.count:  # else the cause is known already
+        check_live_keys(meta, revision, history.revision_sum)
+        check_last_row(cast(Backend, source), meta)
     return Content(history.keys, history.rows, revision, size_bytes)
 
 
@@ -149,16 +155,32 @@ def _check_wal(name: str, reader: SQLReader, faults: Faults, keyring: Keyring | 
     meta = reader.records(Bucket.META)
     if not meta and not wal.snapshot.index:  # the member was killed within its first second
         raise BackendError(f"{name}: the member's data is only in its Raft log so far; start it, and check again")
+    mismatch = log_mismatch(meta, wal)
+    if mismatch is not None:
+        faults.add(Repair.REPLACE, f"raft_log: {mismatch}")
+
+
+def log_mismatch(meta: Mapping[bytes, bytes], wal: Recovered) -> str | None:
+    """Why a log does not continue the tables that have these records; None if it does."""
     applied, installed = (number(meta, mark, 0) for mark in (META_APPLIED_INDEX, META_INSTALLED))
-    if wal.snapshot.index <= applied <= wal.last_index:
-        return
-    if applied == installed > wal.last_index:
-        return  # a snapshot was just installed; the log notes that afterwards, if necessary at the next start
-    first, last = wal.snapshot.index + 1, wal.last_index
-    faults.add(Repair.REPLACE, f"raft_log: it has entries {first} to {last}, but the other tables are at {applied}")
+    identity = Metadata.FromString(wal.metadata)
+    owner = meta.get(META_MEMBER), meta.get(META_CLUSTER)
+    if META_MEMBER in meta and owner != (b"%x" % identity.NodeID, b"%x" % identity.ClusterID):
+        return f"it belongs to member {identity.NodeID:x}, and the other tables to another member"
+    if meta.get(META_HISTORY, identity.History) != identity.History:
+        return "it is from another restore or first start than the other tables"
+    if applied == installed > wal.snapshot.index:
+        return None  # a snapshot was just installed; the log notes that afterwards, if necessary at the next start
+    if not wal.snapshot.index <= applied <= wal.last_index:
+        return f"it has entries {wal.snapshot.index + 1} to {wal.last_index}, but the other tables are at {applied}"
+    position = applied - wal.snapshot.index
+    term = wal.entries[position - 1].term if position else wal.snapshot.term
+    if applied and term != number(meta, META_APPLIED_TERM, 0):
+        return f"its entry {applied} has term {term}, which is not the term of that entry in the other tables"
+    return None
 
 
-def _check_times(source: SQLReader | TimedBackend, last: int, faults: Faults) -> None:
+def _check_times(source: SQLReader | TimedBackend, meta: Mapping[bytes, bytes], faults: Faults) -> None:
     before = RevisionTime(0, 0)
     while times := source.scan_times(before.revision + 1, MAX_MAIN, _TIMES_AT_A_TIME):
         for time in times:
@@ -166,5 +188,6 @@ def _check_times(source: SQLReader | TimedBackend, last: int, faults: Faults) ->
                 text = f"revision_times: revision {time.revision} is not later than revision {before.revision}"
                 faults.add(Repair.TIMES, text)
             before = time
-    if before.revision > last:
-        faults.add(Repair.TIMES, f"revision_times: revision {before.revision} has a time, but the last one is {last}")
+    repair = times_repair(meta, before if before.revision else None)
+    if repair is not None:
+        faults.add(Repair.TIMES, f"revision_times: {repair.reason}")

@@ -13,8 +13,9 @@ class Repair(Enum):
     """How to repair a fault."""
 
     REPLACE = (
-        "The data is damaged. A member that runs heals itself when it finds that a checksum does not match. Otherwise, "
-        "replace it with `tkv member replace`; if there are no other members, restore a backup."
+        "The data is damaged. If it is from a dump, restore all tables from one consistent dump. A member heals itself "
+        "when it finds the damage, if its log or another member has the data. Otherwise, replace it with "
+        "`tkv member replace`; if there are no other members, restore a backup."
     )
     UPGRADE = "Start this member with the latest release of twistedkv."
     INDEX = "Stop the member, run `DELETE FROM key_revisions` in the database, and start it: it fills the table again."

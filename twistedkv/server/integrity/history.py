@@ -13,6 +13,7 @@ class _LiveKey(NamedTuple):
     version: int
     create_revision: int
     lease: int
+    revision: int  # packed
 
 
 class HistoryCheck:
@@ -37,6 +38,11 @@ class HistoryCheck:
     def keys(self) -> int:
         """The number of keys that exist after the rows so far."""
         return len(self._live)
+
+    @property
+    def revision_sum(self) -> int:
+        """See :attr:`~twistedkv.storage.mvcc.index.KeyIndex.revision_sum`."""
+        return sum(key.revision for key in self._live.values())
 
     def add(self, rows: Iterable[RevisionRow]) -> None:
         """Check the next rows."""
@@ -69,7 +75,7 @@ class HistoryCheck:
                     f"has version {version} and create revision {create_revision} instead of {expected[0]} and "
                     f"{expected[1]}",
                 )
-            live[key] = _LiveKey(version, create_revision, lease)
+            live[key] = _LiveKey(version, create_revision, lease, packed)
 
     def finish(self, leases: Mapping[bytes, bytes]) -> None:
         """Check what can only be known after the last row.
@@ -87,7 +93,7 @@ class HistoryCheck:
                 f"{self._revision}",
             )
         granted = {int.from_bytes(key, "big", signed=True) for key in leases}
-        for key, (_, _, lease) in self._live.items():
+        for key, (_, _, lease, _) in self._live.items():
             if lease and lease not in granted:
                 self._faults.add(Repair.LEASES, f"key {shown(key)} has lease {lease:x}, which does not exist")
 

@@ -29,6 +29,7 @@ from twistedkv.storage.backend import Backend, BackendError, Batch, Bucket, Data
 from twistedkv.storage.capabilities import Capabilities
 from twistedkv.storage.keyring import Keyring
 from twistedkv.storage.mvcc.fetching import Query, read_unless_compacted
+from twistedkv.storage.mvcc.moment import META_LAST_VALUE, add_marks
 from twistedkv.storage.mvcc.store import META_LIVE
 
 BACKLOG_ROWS = 50_000  # if more rows than this wait to be written, applying pauses
@@ -68,6 +69,7 @@ class MemberDatabase:
         self._replacing = False  # the database is being replaced; do not write this store's changes
         self._before_write = self._after_write = self._store.revision  # in the database, around the last write
         self._stopped = False
+        self._must_drop_last_value = self.keyring is not None  # it may be left from a run without encryption
         self.open_reads = 0  # database reads that are queued or running
         self._calls = 0  # see MAX_CALLS
         self.size_bytes = 0  # at the last measurement
@@ -297,6 +299,10 @@ class MemberDatabase:
         # Some changes may not have been reported yet, because a reply to an entry has caused this write.
         self.times.record(self._store.revision, self.applier.applied_index)
         batch.times = self.times.take()
+        add_marks(batch, is_encrypted=self.keyring is not None)
+        if batch and self._must_drop_last_value:
+            batch.records[Bucket.META, META_LAST_VALUE] = None
+            self._must_drop_last_value = False
         return batch
 
 

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
-from typing import IO
+from typing import IO, Final
 
 from google.protobuf.message import DecodeError
 
@@ -33,7 +33,10 @@ from twistedkv.storage.capabilities import Capabilities
 from twistedkv.storage.encryption.database import needed_keys
 from twistedkv.storage.encryption.scratch import ScratchFile, open_content
 from twistedkv.storage.mvcc.loading import load
-from twistedkv.storage.mvcc.store import META_LIVE, Store
+from twistedkv.storage.mvcc.moment import check_store
+from twistedkv.storage.mvcc.store import Store
+
+TAKEOVER_CHECK_ROWS: Final = 50_000  # a standby must take over at once, so it leaves a larger database to the scan
 
 
 def load_state(backend: Backend, config: Config, keys: Store | None = None) -> Loaded:
@@ -48,18 +51,14 @@ def load_state(backend: Backend, config: Config, keys: Store | None = None) -> L
         NewerClusterError: a later release of twistedkv has written it.
     """
     needed_keys(backend.records(Bucket.META), None)  # a backend that has the keys hides their record
-    if keys is None:  # a standby must take over at once
+    if keys is None or len(keys.index) + keys.revision - keys.compacted <= TAKEOVER_CHECK_ROWS:
         Capabilities.of(backend).quick_check()
     store = keys or load(backend, config.value_cache_bytes)
+    check_store(backend, store)
     shortest_s = min_ttl_s(config.election_timeout_ms // config.heartbeat_interval_ms, config.heartbeat_interval_ms)
     lessor = Lessor(shortest_s, load_leases(backend.records(Bucket.LEASES)))
     lessor.reattach(store.index.leased())
     cluster, meta = backend.records(Bucket.CLUSTER), backend.records(Bucket.META)
-    revision, _, revision_sum = meta.get(META_LIVE, b"0").partition(b" ")
-    if int(revision) == store.revision and int(revision_sum) != store.index.revision_sum:
-        raise DamagedError(
-            f"the database is damaged: it does not have the keys that it had at revision {store.revision}"
-        )
     members, removed = backend.records(Bucket.MEMBERS), backend.records(Bucket.MEMBERS_REMOVED)
     membership = Membership.from_records(members, removed, config.max_learners)
     version = cluster.get(CLUSTER_VERSION, b"").decode()

@@ -14,8 +14,9 @@ from twisted.logger import Logger
 
 from twistedkv.errors import KVError
 from twistedkv.server.persistence.database import MemberDatabase
-from twistedkv.storage.backend import MAX_MAIN, Backend, BackendError, RevisionTime, TimedBackend
+from twistedkv.storage.backend import MAX_MAIN, Backend, BackendError, Batch, Bucket, RevisionTime, TimedBackend
 from twistedkv.storage.capabilities import Capabilities
+from twistedkv.storage.mvcc.moment import META_LAST_TIME
 from twistedkv.waiting.periodic import PeriodicTask
 
 CHECK_S: Final = 1.0
@@ -78,5 +79,6 @@ def correct_times(backend: Backend, now: int) -> RevisionTime | None:
     if after_earliest == revision or after_latest != revision:
         return last
     has_now = after_previous != revision  # each second can have only one time
+    backend.write(Batch(records={(Bucket.META, META_LAST_TIME): None}))  # or the next start would miss that time
     replace_times(revision, [] if has_now else [RevisionTime(revision, now)])
     return backend.last_time()

@@ -22,6 +22,7 @@ from twistedkv.storage.mvcc.encoding import encode_rows
 from twistedkv.storage.mvcc.fetching import chunks_of, read_pairs
 from twistedkv.storage.mvcc.fetching import compacted_in as compacted_in
 from twistedkv.storage.mvcc.index import CHUNK_KEYS, KeyIndex
+from twistedkv.storage.mvcc.moment import MixedStateError
 from twistedkv.storage.mvcc.store import META_REVISION, Store
 from twistedkv.storage.paging import columns_at, last_indexed, scan_page
 
@@ -43,10 +44,7 @@ def load(backend: Backend, limit_bytes: int, chunk_keys: int = CHUNK_KEYS) -> St
     newest = bisect_left(range(MAX_MAIN + 1), True, key=lambda main: not backend.scan(pack(main), last, 1)) - 1
     revision = max(newest, compacted, 1)
     if revision < recorded:
-        raise DamagedError(
-            f"the database has lost rows: it ends at revision {revision} instead of {recorded}; restore a backup, or "
-            "replace this member of the cluster"
-        )
+        raise MixedStateError(f"it has lost rows, and ends at revision {revision} instead of {recorded}")
     index, loaded = KeyIndex(limit_bytes, chunk_keys), -1
     if isinstance(backend, PagedBackend):
         loaded = last_indexed(backend)

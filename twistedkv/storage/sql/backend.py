@@ -50,6 +50,7 @@ from twistedkv.storage.checksums import verify_row
 from twistedkv.storage.mvcc.fetching import compacted_in
 from twistedkv.storage.paging import PAGE_BYTES, KeyColumns, Page, Visit
 from twistedkv.storage.previous import PreviousRow
+from twistedkv.storage.sql.checks.moment import check_counts
 from twistedkv.storage.sql.checks.records import read_records
 from twistedkv.storage.sql.checks.rows import Gaps, add_checksums, check_entries, check_exist, check_previous, unchecked
 from twistedkv.storage.sql.checks.tables import recreate_tables
@@ -323,7 +324,11 @@ class SQLBackend:
 
     def size(self) -> Size:
         with self._connected() as connection:
-            return self._dialect.size(connection)
+            size = self._dialect.size(connection)
+            if self._commits is not None:  # an idle member has no other occasion to notice a restore
+                self._commits.verify(connection)
+                check_entries(self._dialect, connection, self._indexed, self._indexed)
+            return size
 
     def defragment(self) -> bool:
         with self._connected() as connection:
@@ -363,6 +368,8 @@ class SQLBackend:
             newest = select(revision).where(revision <= self._indexed).order_by(revision.desc())
             first = connection.execute(newest.offset(QUICK_CHECK_ROWS).limit(1)).scalar() or 0
             check_entries(self._dialect, connection, first, self._indexed)
+            if self.is_remote or not first:  # a file is copied as a whole, which is not worth a slower start
+                check_counts(connection, read_records(self._dialect, connection, Bucket.META), self._indexed)
 
     def scrub(self) -> Iterator[None]:
         """Verify all records, rows and entries, and add the checksums that earlier releases did not write.

@@ -7,6 +7,7 @@ transaction. After a reconnection, the mark shows which transactions the server 
 those that the server lost can be written again.
 
 The mark also excludes other writers: a transaction is rolled back unless it finds the previous transaction's mark.
+It says nothing about a restore of single tables, so their ends are checked, too, before anything is added to them.
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ from sqlalchemy import Connection, delete, insert, select, update
 from twistedkv.errors import MustStopError
 from twistedkv.slices import in_slices
 from twistedkv.storage.backend import Batch, Bucket, DamagedError
+from twistedkv.storage.sql.checks.moment import check_ends
 from twistedkv.storage.sql.schema import buckets
 
 MARK = b"session"  # the key in Bucket.META; the value is the name of the process, a space, and a number
@@ -35,9 +37,9 @@ class DatabaseChangedError(MustStopError):
 
     def __init__(self, database: str) -> None:
         super().__init__(
-            f"{database} has changed unexpectedly: either the server has lost changes, or another member writes to it, "
-            "which is possible through a connection pooler in transaction mode. Restart this member: it writes the "
-            "missing changes again"
+            f"{database} has changed unexpectedly: either the server has lost changes, a dump is being restored, or "
+            "another member writes to it, which is possible through a connection pooler in transaction mode. Let a "
+            "restore finish, and restart this member: it writes the missing changes again"
         )
 
 
@@ -79,10 +81,13 @@ class Commits:
 
         Raises:
             DatabaseChangedError: another process has written to the database.
+            MixedStateError: a table was replaced.
         """
         self._attempted = batch
         if self._number:
             self._move_mark(connection, self._number, self._number + 1)
+            if batch is not None:
+                check_ends(connection)
         else:
             connection.execute(delete(_meta).where(_meta.c.key == MARK))
             self.emptied(connection)
@@ -119,8 +124,9 @@ class Commits:
 
         Raises:
             DatabaseChangedError: the server has lost more than was kept, or another process has written.
+            MixedStateError: only some tables have gone back, so the lost batches do not continue them.
         """
-        found = connection.execute(select(_meta.c.value).where(_meta.c.key == MARK)).scalar() or b""
+        found = _read_mark(connection)
         process, _, digits = found.partition(b" ")
         if process != self._process.encode():
             if self._number:
@@ -132,10 +138,22 @@ class Commits:
             self.committed()
         elif number < self._kept_after:
             raise DatabaseChangedError(self._database)
+        check_ends(connection)
         missing = [part for kept in self._kept if kept.number > number for part in kept.parts]
         if number < self._number:
             self._move_mark(connection, number, self._number)
         return missing
+
+    def verify(self, connection: Connection) -> None:
+        """Check between transactions that the tables are as the last one has left them.
+
+        Raises:
+            DatabaseChangedError, MixedStateError: see :meth:`begin`.
+        """
+        found = _read_mark(connection)
+        if found != self._mark(self._number):
+            raise (DatabaseChangedError if found else DatabaseEmptiedError)(self._database)
+        check_ends(connection)
 
     def has(self, batch: Batch) -> bool:
         """Whether ``batch``, whose write failed, was committed nevertheless."""
@@ -154,5 +172,8 @@ class Commits:
     def _move_mark(self, connection: Connection, before: int, after: int) -> None:
         found = update(_meta).where(_meta.c.key == MARK, _meta.c.value == self._mark(before))
         if connection.execute(found.values(value=self._mark(after))).rowcount != 1:
-            has_mark = connection.execute(select(_meta.c.key).where(_meta.c.key == MARK)).first()
-            raise (DatabaseChangedError if has_mark else DatabaseEmptiedError)(self._database)
+            raise (DatabaseChangedError if _read_mark(connection) else DatabaseEmptiedError)(self._database)
+
+
+def _read_mark(connection: Connection) -> bytes:
+    return connection.execute(select(_meta.c.value).where(_meta.c.key == MARK)).scalar() or b""

@@ -346,7 +346,7 @@ class LoadTests(SynchronousTestCase):
         backend = MemoryBackend()
         backend.write(Batch([RevisionRow(pack(2), b"a", 2, 1, 0, b"", False)], {(Bucket.META, META_REVISION): b"3"}))
         error = self.assertRaises(BackendError, load, backend, 0)
-        self.assertIn("ends at revision 2 instead of 3; restore a backup", str(error))
+        self.assertIn("ends at revision 2 instead of 3", str(error))
 
 
 class HashTests(SynchronousTestCase):

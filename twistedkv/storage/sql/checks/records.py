@@ -13,6 +13,7 @@ from sqlalchemy import Connection, bindparam, func, select
 from twistedkv.slices import in_slices
 from twistedkv.storage.backend import Bucket, DamagedError
 from twistedkv.storage.checksums import record_checksum
+from twistedkv.storage.mvcc.moment import MixedStateError
 from twistedkv.storage.sql.commits import MARK
 from twistedkv.storage.sql.dialect import Dialect, Query
 from twistedkv.storage.sql.longkeys import restore
@@ -39,7 +40,7 @@ def read_records(dialect: Dialect, connection: Connection, bucket: Bucket) -> di
     else:
         sums = read_sums(dialect, connection)
     if sum(row[2] or 0 for row in rows) != sums[bucket.value]:
-        raise DamagedError(f"the database is damaged: {buckets[bucket].name} does not have the records that it had")
+        raise MixedStateError(f"{buckets[bucket].name} does not have the records that it had")
     return dict(starmap(restore, (row[:2] for row in rows)))
 
 

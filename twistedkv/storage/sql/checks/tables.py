@@ -1,12 +1,45 @@
-"""Creates a member's tables on a server again, after some of them were dropped or have become unusable."""
+"""Reads what is left of a member's tables on a server, and creates them again, after some have become unusable."""
 
 from __future__ import annotations
 
 from sqlalchemy import Connection, delete, insert, inspect
 from sqlalchemy.exc import SQLAlchemyError
 
+from twistedkv.storage.backend import Bucket, DamagedError
+from twistedkv.storage.sql.checks.records import read_records
 from twistedkv.storage.sql.dialect import Dialect
-from twistedkv.storage.sql.schema import VERSION, create_tables, metadata, schema_version, view_queries
+from twistedkv.storage.sql.schema import (
+    VERSION,
+    buckets,
+    create_tables,
+    has_columns,
+    metadata,
+    schema_version,
+    view_queries,
+)
+
+
+def remaining_meta(dialect: Dialect) -> dict[bytes, bytes]:
+    """The records of ``Bucket.META`` in a database that may not open; empty if they are lost, too. Blocks.
+
+    Raises:
+        BackendError: the server has refused.
+    """
+    table = buckets[Bucket.META]
+    engine = dialect.reading_engine()
+    try:
+        with engine.connect() as connection:
+            if inspect(connection).has_table(table.name) and has_columns(connection, table.name, table.c.keys()):
+                return read_records(dialect, connection, Bucket.META)
+    except SQLAlchemyError as error:
+        failure = dialect.failure(error)
+        if not isinstance(failure, DamagedError):
+            raise failure from error
+    except DamagedError:
+        pass
+    finally:
+        engine.dispose()
+    return {}
 
 
 def recreate_tables(dialect: Dialect) -> None:
