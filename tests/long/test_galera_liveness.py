@@ -13,7 +13,7 @@ from tests.support.servers.cluster import until
 from twistedkv.storage.mysql.dialect import MySQL
 from twistedkv.storage.mysql.driver import Error
 from twistedkv.storage.mysql.url import parse
-from twistedkv.storage.sql.liveness import Finding
+from twistedkv.storage.sql.remote.liveness import Finding
 
 
 class FindingTests(SynchronousTestCase):

@@ -15,9 +15,9 @@ from twistedkv.storage.backend import BackendError, Batch, Bucket
 from twistedkv.storage.contract import put
 from twistedkv.storage.mysql import rebuilding
 from twistedkv.storage.mysql.limits import OVERHEAD_BYTES, ServerLimits
-from twistedkv.storage.sql import patience
 from twistedkv.storage.sql.backend import SQLBackend
 from twistedkv.storage.sql.log.table import WALDatabase
+from twistedkv.storage.sql.remote import patience
 from twistedkv.storage.sql.schema import STATE
 from twistedkv.storage.wal.base import WALUnavailableError
 from twistedkv.storage.wal.format import Recovered

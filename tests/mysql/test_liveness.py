@@ -14,7 +14,7 @@ from tests.support.servers.liveness import WAIT_S, LivenessMixin, impatient
 from tests.support.servers.relay import Relay
 from twistedkv.storage.mysql.log import MySQLWithLog
 from twistedkv.storage.mysql.url import parse
-from twistedkv.storage.sql.liveness import Finding
+from twistedkv.storage.sql.remote.liveness import Finding
 
 
 class LivenessTests(LivenessMixin, SynchronousTestCase):

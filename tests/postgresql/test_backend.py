@@ -14,10 +14,11 @@ from twistedkv.storage.backend import BackendError, Batch, Bucket, RevisionRow
 from twistedkv.storage.contract import EVERYTHING, FROM_KEY, put, tombstone
 from twistedkv.storage.postgresql import dialect as postgresql
 from twistedkv.storage.postgresql.dialect import PostgreSQL
-from twistedkv.storage.sql import commits, patience
+from twistedkv.storage.sql import commits
 from twistedkv.storage.sql.backend import SQLBackend
 from twistedkv.storage.sql.commits import DatabaseChangedError
 from twistedkv.storage.sql.queries.sets import queries_of
+from twistedkv.storage.sql.remote import patience
 
 APPLIED = (Bucket.META, b"applied")
 

@@ -19,7 +19,7 @@ from twistedkv.storage.backend import Batch, DatabaseUnavailableError
 from twistedkv.storage.contract import EVERYTHING, put
 from twistedkv.storage.postgresql import libpq
 from twistedkv.storage.postgresql.log import PostgreSQLWithLog
-from twistedkv.storage.sql.liveness import Finding
+from twistedkv.storage.sql.remote.liveness import Finding
 
 
 @cache

@@ -10,10 +10,10 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.postgresql.logcase import Place
 from tests.support.pki import ensure_certificates, real_now
-from tests.support.servers.waltable import persist
 from tests.support.walcase import entries
 from twistedkv.app.pki.files.shared import shared_authority
 from twistedkv.storage.backend import BackendError, Batch, Bucket, DamagedError
+from twistedkv.storage.contract.log.case import persist
 from twistedkv.storage.postgresql.log import PostgreSQLWithLog
 from twistedkv.storage.sql.backend import SQLBackend
 from twistedkv.storage.sql.checks.tables import recreate_tables

@@ -13,11 +13,11 @@ from tests.support.servers.relay import Relay
 from tests.support.walcase import entries
 from twistedkv.storage.backend import BackendError, Batch, DatabaseUnavailableError
 from twistedkv.storage.contract import EVERYTHING, put
-from twistedkv.storage.sql import liveness
 from twistedkv.storage.sql.backend import SQLBackend
-from twistedkv.storage.sql.liveness import Finding
 from twistedkv.storage.sql.log.lockmonitor import LockMonitor
 from twistedkv.storage.sql.log.table import WALDatabase
+from twistedkv.storage.sql.remote import liveness
+from twistedkv.storage.sql.remote.liveness import Finding
 from twistedkv.storage.wal.base import WALUnavailableError
 from twistedkv.storage.wal.format import Recovered
 

@@ -14,8 +14,8 @@ from tests.support.walcase import entries
 from twistedkv.app.data.urls import open_backend
 from twistedkv.storage.backend import BackendError, Batch, DatabaseUnavailableError
 from twistedkv.storage.contract import EVERYTHING, put
-from twistedkv.storage.sql import primaries
 from twistedkv.storage.sql.log.lockmonitor import LockMonitor
+from twistedkv.storage.sql.remote import primaries
 from twistedkv.storage.wal.base import WALUnavailableError
 from twistedkv.storage.wal.format import Recovered
 

@@ -19,8 +19,8 @@ from twistedkv.storage.mysql.limits import MAX_PACKET_BYTES, TooLargeError, run_
 from twistedkv.storage.mysql.prepared import PreparingConnection, Statement
 from twistedkv.storage.mysql.semisync import SemiSync
 from twistedkv.storage.mysql.url import MySQLURL, Server
-from twistedkv.storage.sql import liveness
-from twistedkv.storage.sql.liveness import Finding, Watch, traffic_of
+from twistedkv.storage.sql.remote import liveness
+from twistedkv.storage.sql.remote.liveness import Finding, Watch, traffic_of
 
 CONNECT_S = 3  # for each server in the URL
 # Detect a dead connection after about 10 s.
@@ -136,7 +136,7 @@ class Session(PreparingConnection):
             return super()._read_statement()
 
     def traffic(self) -> bytes:
-        """See :class:`~twistedkv.storage.sql.liveness.Watched`, also for the next method."""
+        """See :class:`~twistedkv.storage.sql.remote.liveness.Watched`, also for the next method."""
         return traffic_of(self._sock)
 
     def ask_server(self, password: str | None) -> Finding:

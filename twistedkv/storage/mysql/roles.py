@@ -1,4 +1,4 @@
-"""Asks MySQL and MariaDB servers for their roles; :mod:`twistedkv.storage.sql.primaries` has the rules.
+"""Asks MySQL and MariaDB servers for their roles; :mod:`twistedkv.storage.sql.remote.primaries` has the rules.
 
 This module imports PyMySQL, which is optional. So import it only when a connection is needed.
 """
@@ -17,7 +17,7 @@ from twistedkv.storage.mysql.driver import CONNECT_S, Error, OperationalError, S
 from twistedkv.storage.mysql.owner import SILENCE_S
 from twistedkv.storage.mysql.url import MySQLURL
 from twistedkv.storage.sql.commits import MARK
-from twistedkv.storage.sql.primaries import Copy, Role
+from twistedkv.storage.sql.remote.primaries import Copy, Role
 
 # These decide where a write ends up, also in sessions that have begun before they changed.
 _ROLE_SETTINGS: Final = (
@@ -43,7 +43,7 @@ class Heartbeat(NamedTuple):
 
 
 class MySQLHosts:
-    """The :class:`~twistedkv.storage.sql.primaries.Hosts` of a URL.
+    """The :class:`~twistedkv.storage.sql.remote.primaries.Hosts` of a URL.
 
     Args:
         location: the database, with the password.

@@ -21,8 +21,8 @@ from psycopg.abc import AdaptContext, ConnMapping
 from psycopg.conninfo import conninfo_attempts, make_conninfo
 from psycopg.errors import Diagnostic, error_from_result
 
-from twistedkv.storage.sql import liveness
-from twistedkv.storage.sql.liveness import Finding, Watch, traffic_of
+from twistedkv.storage.sql.remote import liveness
+from twistedkv.storage.sql.remote.liveness import Finding, Watch, traffic_of
 
 CANCEL_WAIT_S: Final = 2.0
 POOLER_WAIT_S: Final = 3.0  # for a session from a connection pooler
@@ -153,7 +153,7 @@ class DriverConnection(psycopg.Connection[Any]):
             )
 
     def traffic(self) -> bytes:
-        """See :class:`~twistedkv.storage.sql.liveness.Watched`, also for the next method."""
+        """See :class:`~twistedkv.storage.sql.remote.liveness.Watched`, also for the next method."""
         return traffic_of(self._duplicate)
 
     def ask_server(self, password: str | None) -> Finding:

@@ -1,4 +1,4 @@
-"""Asks PostgreSQL servers for their roles; :mod:`twistedkv.storage.sql.primaries` has the rules.
+"""Asks PostgreSQL servers for their roles; :mod:`twistedkv.storage.sql.remote.primaries` has the rules.
 
 This module imports psycopg, which is optional. So import it only when a connection is needed.
 """
@@ -17,7 +17,7 @@ from psycopg.errors import UndefinedTable
 from twistedkv.storage.postgresql import libpq
 from twistedkv.storage.postgresql.locks import ADVISORY_LOCK, LOCKS, keys_of
 from twistedkv.storage.sql.commits import MARK
-from twistedkv.storage.sql.primaries import Copy, Role
+from twistedkv.storage.sql.remote.primaries import Copy, Role
 
 LOOK_S: Final = 10.0  # for all statements of one look
 
@@ -26,7 +26,7 @@ _ROLE: Final = "SELECT extract(epoch FROM pg_postmaster_start_time())::text, cur
 
 
 class PostgreSQLHosts:
-    """The :class:`~twistedkv.storage.sql.primaries.Hosts` of a URL: each address of each of its names. Blocks.
+    """The :class:`~twistedkv.storage.sql.remote.primaries.Hosts` of a URL: each address of each of its names. Blocks.
 
     Args:
         parameters: of libpq, after :func:`~twistedkv.storage.postgresql.libpq.complete`.

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 from sqlalchemy import Connection
 
 from twistedkv.storage.backend import DatabaseUnavailableError
-from twistedkv.storage.sql.primaries import Hosts, Primaries
+from twistedkv.storage.sql.remote.primaries import Hosts, Primaries
 
 if TYPE_CHECKING:
     from twistedkv.storage.postgresql.libpq import DriverConnection

@@ -14,7 +14,7 @@ import shlex
 import sys
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, closing, contextmanager, nullcontext, suppress
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from itertools import chain
 from threading import Event
 from time import monotonic
@@ -54,8 +54,9 @@ from twistedkv.storage.backend import (
     UnreadableError,
 )
 from twistedkv.storage.keyring import Keyring
-from twistedkv.storage.sql.attempts import Attempts
+from twistedkv.storage.sql import drivers
 from twistedkv.storage.sql.passwords import PasswordCommand, shared_command
+from twistedkv.storage.sql.remote.attempts import Attempts
 from twistedkv.storage.sql.views.expressions import Expressions
 from twistedkv.storage.wal.format import Recovered
 
@@ -77,63 +78,6 @@ def disconnect(connection: Connection) -> None:
 def constant(number: int) -> ColumnElement[int]:
     """A number in the text of a statement, where the planner sees it, and where it costs nothing at each execution."""
     return literal_column(str(number), Integer)
-
-
-def _close_quietly(engine: Engine) -> None:
-    """Ignore errors while closing a lost connection. Some drivers raise them, and SQLAlchemy prints a traceback."""
-    dialect: Any = engine.dialect
-    close = dialect.do_close
-
-    def close_quietly(driver: Any) -> None:
-        with suppress(dialect.loaded_dbapi.Error, OSError):
-            close(driver)
-
-    dialect.do_close = close_quietly
-
-
-def _ask(driver: Any, query: str) -> object:
-    """The only value that a query returns on a connection of the driver."""
-    with closing(driver.cursor()) as cursor:
-        cursor.execute(query)
-        ((answer,),) = cursor.fetchall()
-    return answer
-
-
-def _begin(connection: Connection) -> None:
-    connection.begin()
-    # Python's sqlite3 delays BEGIN until the first change of a row, which would leave out reads and new tables.
-    if connection.dialect.name == "sqlite":
-        driver = connection.connection.driver_connection
-        if not getattr(driver, "in_transaction", True):
-            connection.exec_driver_sql("BEGIN")
-
-
-def _isolation_levels(connection: Connection) -> Sequence[str]:
-    """The levels that SQLAlchemy can set on this connection."""
-    driver: Any = connection.connection.dbapi_connection
-    if connection.default_isolation_level is None:  # the list may then be inherited from another database's dialect
-        return ()
-    try:
-        return connection.dialect.get_isolation_level_values(driver)
-    except NotImplementedError:
-        return ()
-
-
-@contextmanager
-def _autocommit(connection: Connection) -> Iterator[None]:
-    """Run the block without transactions."""
-    usual: Any = connection.default_isolation_level
-    connection.execution_options(isolation_level="AUTOCOMMIT")
-    try:
-        yield
-    finally:
-        try:
-            connection.rollback()
-            if not connection.invalidated:  # otherwise this would connect again
-                connection.execution_options(isolation_level=usual)
-        except BaseException:
-            connection.invalidate()  # later writes would not be atomic
-            raise
 
 
 class Dialect(ABC):
@@ -199,7 +143,7 @@ class Dialect(ABC):
             execution_options={"display_url": self.display_url, "twistedkv": self},  # see schema.dialect_of()
             **self.engine_options(),
         )
-        _close_quietly(engine)
+        drivers.ignore_errors_of_close(engine)
         if self.is_remote:
             Attempts(self._passwords).watch(engine)
         event.listen(engine, "do_connect", self._add_password)
@@ -247,7 +191,7 @@ class Dialect(ABC):
     def try_lock(self, connection: Any, query: str, wait_s: float) -> bool:
         """Like :meth:`wait_for_lock`, but wait for up to ``wait_s``, and return whether the session has the lock."""
         end_s = monotonic() + wait_s
-        while not _ask(connection, query):
+        while not drivers.value_of(connection, query):
             if monotonic() >= end_s or self._interrupted.wait(ATTEMPT_INTERVAL_S):
                 return False
         return True
@@ -256,7 +200,7 @@ class Dialect(ABC):
     def transaction(self, connection: Connection) -> Iterator[None]:
         """Run the block in a transaction and commit. After an error, the caller must roll back."""
         self.end_call(connection)  # so that the block sees all commits up to now
-        _begin(connection)
+        drivers.begin(connection)
         yield
         connection.commit()
 
@@ -270,7 +214,7 @@ class Dialect(ABC):
     def maintenance(self, connection: Connection) -> AbstractContextManager[None]:
         """Surrounds :meth:`defragment` and :meth:`erase`, whose statements many databases reject in a transaction."""
         self.end_call(connection)
-        return _autocommit(connection) if "AUTOCOMMIT" in _isolation_levels(connection) else nullcontext()
+        return drivers.autocommit(connection) if "AUTOCOMMIT" in drivers.isolation_levels(connection) else nullcontext()
 
     def check_role(self, connection: Connection) -> None:  # noqa: B027
         """Check that this process may still write to the server of this connection. Called about once a second.
@@ -302,11 +246,11 @@ class Dialect(ABC):
     def begin_reading(self, connection: Connection, tables: Sequence[str]) -> None:
         """Begin a transaction that sees ``tables`` as they are at its first query, until the connection is closed."""
         self.end_call(connection)  # the level cannot change within a transaction
-        offered = _isolation_levels(connection)
+        offered = drivers.isolation_levels(connection)
         levels = [level for level in READING_LEVELS if level in offered]
         if levels:
             connection.execution_options(isolation_level=levels[0])
-        _begin(connection)
+        drivers.begin(connection)
 
     def damage(self, connection: Connection, tables: Sequence[str]) -> list[str]:
         """Check the integrity of the files, and the column types in ``tables``. Returns one line per problem."""

@@ -11,8 +11,8 @@ from threading import Event
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from twistedkv.storage.sql import liveness
-from twistedkv.storage.sql.liveness import ASK_EVERY_S, PATIENCE_S, Finding, Wait, Watch, traffic_of
+from twistedkv.storage.sql.remote import liveness
+from twistedkv.storage.sql.remote.liveness import ASK_EVERY_S, PATIENCE_S, Finding, Wait, Watch, traffic_of
 
 WAIT_S = 60
 

@@ -17,8 +17,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from twistedkv.app.data.urls import open_backend
 from twistedkv.storage.backend import BackendError
 from twistedkv.storage.sql import passwords
-from twistedkv.storage.sql.attempts import FREE_ATTEMPTS, PAUSE_S, Attempts
 from twistedkv.storage.sql.passwords import KEEP_S, PasswordCommand, run_password_command
+from twistedkv.storage.sql.remote.attempts import FREE_ATTEMPTS, PAUSE_S, Attempts
 
 
 class PasswordCommandTests(SynchronousTestCase):

@@ -10,8 +10,8 @@ from uuid import uuid4
 from twisted.trial.unittest import SynchronousTestCase
 
 from twistedkv.storage.backend import DatabaseUnavailableError
-from twistedkv.storage.sql import primaries
-from twistedkv.storage.sql.primaries import Choice, Copy, Primaries, Role
+from twistedkv.storage.sql.remote import primaries
+from twistedkv.storage.sql.remote.primaries import Choice, Copy, Primaries, Role
 
 ONE = Copy(address="one", server="1", role=Role.PRIMARY, is_in_use=False, writer=b"us", wal_rows=10)
 TWO = replace(ONE, address="two", server="2")

@@ -1,0 +1,1 @@
+"""What all databases on servers share: choosing a server, and not waiting for one longer than is useful."""
