@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import shutil
 from random import Random
-from unittest.mock import patch
 
 from tests.support.load.crash import FAST_ELECTION, CrashTest
 from tests.support.load.standby import TakeoverTest
@@ -38,7 +37,7 @@ class LogPluginCase(PluginCase):
         self.install(ON_A_SERVER)
         shutil.rmtree(self.project)
         self.install("The log in the database")
-        self.enterContext(patch.dict(os.environ, PYTHONPATH=str(self.packages)))
+        self.patch(os, "environ", {**os.environ, "PYTHONPATH": str(self.packages)})
 
     def start_server(self) -> PluginServer:
         server = PluginServer(self.driver)
