@@ -33,7 +33,11 @@ class LocationTests(waltable.WALTableCase, OnServer):
 
 
 class LogContractTests(waltable.WALTableCase, LogContract, OnServer):
-    """The contract of a dialect that holds the log."""
+    """The contract of a dialect that holds the log, with a default under which a transaction sees no later commits."""
+
+    def make_dialect(self) -> PostgreSQLWithLog:
+        options = f"{self.place.url.query['options']} -cdefault_transaction_isolation=serializable"
+        return PostgreSQLWithLog(self.place.url.update_query_dict({"options": options}))
 
 
 class ServerLossTests(waltable.ServerLossMixin, OnServer):

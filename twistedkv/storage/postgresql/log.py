@@ -120,6 +120,7 @@ class PostgreSQLWithLog(PostgreSQL, LogDialect):
     def begin_watching(self, connection: Any, timeout_s: int) -> None:
         connection.prepare_threshold = None  # a plan without the parameters could read and sort the whole table
         connection.execute(f"SET statement_timeout = '{timeout_s}s'")
+        connection.execute("SET default_transaction_isolation = 'read committed'")  # see LogDialect.lock_authority
 
     def keeps_session(self, error: SQLAlchemyError) -> bool:
         diagnostic = getattr(getattr(error, "orig", None), "diag", None)
