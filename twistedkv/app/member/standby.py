@@ -74,7 +74,8 @@ class StandbyService(Service):
         database = wal_database(config)
         if database is None:
             raise BackendError(
-                f"--standby requires a PostgreSQL, MySQL or MariaDB database, not {without_password(config.storage)}"
+                "--standby requires PostgreSQL, MySQL, MariaDB or a plugin's database that can hold the log, not "
+                f"{without_password(config.storage)}"
             )
         self.preloader: KeyPreloader | None = None
         self._config = config

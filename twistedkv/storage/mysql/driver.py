@@ -125,7 +125,7 @@ class Session(PreparingConnection):
 
     def _read_query_result(self, unbuffered: bool = False) -> Any:
         with self.watch:  # not for each packet, which would slow down large results
-            return super()._read_query_result(unbuffered)  # type: ignore[misc]
+            return super()._read_query_result(unbuffered)
 
     def _read_ok_packet(self) -> Any:
         with self.watch:  # the answer to commit() and rollback()
