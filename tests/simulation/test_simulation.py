@@ -45,7 +45,7 @@ class SimulationTests(SeedsCase):
 
     def test_a_leader_whose_disk_hangs(self) -> None:
         """The other members go on, and expire leases."""
-        (world,) = self.simulate(range(1), size=3, ordeal="log hangs", chaos_s=5.0)
+        (world,) = self.simulate(range(2, 3), size=3, ordeal="log hangs", chaos_s=5.0)  # this seed strikes the leader
         self.assertGreater(world.promises.expired, 5)
 
     def test_single_member(self) -> None:
