@@ -115,6 +115,36 @@ class FrozenHosts:
         return LookupError()
 
 
+class AnsweringHosts:
+    """A URL whose addresses all answer."""
+
+    def __init__(self, *copies: Copy) -> None:
+        self._copies = {copy.address: copy for copy in copies}
+        self.addresses = list(self._copies)
+
+    def look(self, address: str) -> Copy:
+        return self._copies[address]
+
+
+class FakeSession:
+    closed = False
+
+    def abort(self) -> None:
+        self.closed = True
+
+
+class SessionTests(SynchronousTestCase):
+    def test_sessions_end_only_on_another_server(self) -> None:
+        """If another address of the same server is chosen, the sessions go on."""
+        servers, session = Primaries("db", Event()), FakeSession()
+        servers.add(session, servers.choose(AnsweringHosts(ONE)))
+        servers.begin_serving()
+        self.assertEqual(servers.choose(AnsweringHosts(replace(ONE, address="alias"))), "alias")
+        self.assertFalse(session.closed)
+        self.assertEqual(servers.choose(AnsweringHosts(TWO)), "two")
+        self.assertTrue(session.closed)
+
+
 class SurveyTests(SynchronousTestCase):
     def setUp(self) -> None:
         self.hosts = FrozenHosts()

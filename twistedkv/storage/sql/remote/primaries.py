@@ -53,7 +53,8 @@ class Copy:
     """The member's database, as one address of the URL shows it."""
 
     address: str
-    server: str  # equal for all names of one server, and for all nodes of one cluster; only valid within a survey
+    # Equal for all names of one server until it restarts. Within one survey, also equal for all nodes of one cluster.
+    server: str
     role: Role
     is_in_use: bool  # a process has locked it
     writer: bytes | None  # the process that has last written the state; None if that could not be read
@@ -96,6 +97,16 @@ class Abortable(Protocol):
 
     def abort(self) -> None:
         """Make the current call and all later ones fail."""
+
+
+class _Place(NamedTuple):
+    """Where a session is."""
+
+    address: str
+    server: str | None  # see Copy; None if no survey has chosen the address
+
+    def is_at(self, copy: Copy | None) -> bool:
+        return copy is not None and (self.address == copy.address or self.server == copy.server)
 
 
 class Verdict(NamedTuple):
@@ -234,7 +245,7 @@ class Primaries:
         self._interrupted = interrupted
         self._lock = Lock()
         self._choice = Choice()
-        self._sessions: WeakKeyDictionary[Abortable, str] = WeakKeyDictionary()  # with their addresses
+        self._sessions: WeakKeyDictionary[Abortable, _Place] = WeakKeyDictionary()
         self._watcher: Thread | None = None
         self._watch_at_s = -inf
         self._hosts: Hosts | None = None  # of the watcher
@@ -258,17 +269,19 @@ class Primaries:
     def add(self, session: Abortable, address: str) -> None:
         """Note a new session that may write."""
         with self._lock:
-            self._sessions[session] = address
+            last = self._choice.last
+            server = last.server if last is not None and last.address == address else None
+            self._sessions[session] = _Place(address, server)
 
     def begin_serving(self) -> None:
         """Note that this process has locked the database on the server that it has chosen last."""
         self._choice.is_serving = True
         self._watch_at_s = -inf  # the last survey may be as old as the wait for the lock
 
-    def leave(self, reason: str, except_at: str | None = None) -> None:
+    def leave(self, reason: str, except_at: Copy | None = None) -> None:
         """End the sessions that may write, so that the state and the WAL both choose a server again."""
         with self._lock:
-            sessions = [session for session, address in self._sessions.items() if address != except_at]
+            sessions = [session for session, place in self._sessions.items() if not place.is_at(except_at)]
             for session in sessions:
                 del self._sessions[session]
         sessions = [session for session in sessions if not session.closed]
@@ -324,7 +337,7 @@ class Primaries:
         elif had_warning and not verdict.problem:
             _log.info("{database}: only one writable server answers now", database=self._database)
         if not verdict.chosen.is_cluster:
-            self.leave(f"{verdict.chosen.address} is the primary now", except_at=verdict.chosen.address)
+            self.leave(f"{verdict.chosen.address} is the primary now", except_at=verdict.chosen)
         return verdict
 
     def _survey_twice(self, hosts: Hosts) -> dict[str, Copy | Exception]:
