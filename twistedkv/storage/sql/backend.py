@@ -456,6 +456,8 @@ class SQLBackend:
             if self._commits is not None:
                 self._commits.begin(connection, batch)
             yield
+            if self._commits is not None:
+                self._commits.committing()
         if self._commits is not None:
             self._commits.committed()
 

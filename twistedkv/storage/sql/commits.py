@@ -72,6 +72,7 @@ class Commits:
         self._kept_after = 0  # the batches of all transactions after this one are kept
         self._attempted: Batch | None = None  # the batch of transaction _number + 1
         self._answer_lost: Batch | None = None  # a batch that was committed, although the connection was lost
+        self._is_in_doubt = False  # a COMMIT was sent that the server may still execute
 
     def begin(self, connection: Connection, batch: Batch | None) -> None:
         """Count the transaction that has just begun. The first one replaces the mark of another process.
@@ -96,9 +97,14 @@ class Commits:
         """Write the mark of the current transaction, because there is none, or it was deleted with all records."""
         connection.execute(insert(_meta).values(key=MARK, value=self._mark(self._number + 1)))
 
+    def committing(self) -> None:
+        """Note that the COMMIT of the current transaction is about to be sent."""
+        self._is_in_doubt = True
+
     def committed(self) -> None:
         """Count the transaction as committed, and keep its batch."""
         self._number += 1
+        self._is_in_doubt = False
         batch, self._attempted = self._attempted, None
         if batch is None:
             return
@@ -127,6 +133,8 @@ class Commits:
             MixedStateError: only some tables have gone back, so the lost batches do not continue them.
         """
         found = _read_mark(connection)
+        if self._is_in_doubt and not _exclude_late_commit(connection, found):
+            found = _read_mark(connection)  # it has just been executed
         process, _, digits = found.partition(b" ")
         if process != self._process.encode():
             if self._number:
@@ -142,6 +150,7 @@ class Commits:
         missing = [part for kept in self._kept if kept.number > number for part in kept.parts]
         if number < self._number:
             self._move_mark(connection, number, self._number)
+            self.committing()
         return missing
 
     def verify(self, connection: Connection) -> None:
@@ -170,10 +179,25 @@ class Commits:
         return f"{self._process} {number}".encode()
 
     def _move_mark(self, connection: Connection, before: int, after: int) -> None:
-        found = update(_meta).where(_meta.c.key == MARK, _meta.c.value == self._mark(before))
-        if connection.execute(found.values(value=self._mark(after))).rowcount != 1:
+        if not _replace_mark(connection, self._mark(before), self._mark(after)):
             raise (DatabaseChangedError if _read_mark(connection) else DatabaseEmptiedError)(self._database)
 
 
 def _read_mark(connection: Connection) -> bytes:
     return connection.execute(select(_meta.c.value).where(_meta.c.key == MARK)).scalar() or b""
+
+
+def _replace_mark(connection: Connection, before: bytes, after: bytes) -> bool:
+    """Change the mark if it is ``before``, and return whether it was."""
+    found = update(_meta).where(_meta.c.key == MARK, _meta.c.value == before)
+    return connection.execute(found.values(value=after)).rowcount == 1
+
+
+def _exclude_late_commit(connection: Connection, mark: bytes) -> bool:
+    """Conflict with any open transaction that has changed ``mark``. Returns False if one has been committed already.
+
+    In a Galera cluster, a lost session can outlast the reconnection, and its COMMIT may still be on its way. If that
+    succeeded later, it would look like the write of another process. The server skips an update that changes nothing,
+    so this takes two.
+    """
+    return _replace_mark(connection, mark, mark + b" ") and _replace_mark(connection, mark + b" ", mark)
