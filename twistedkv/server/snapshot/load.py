@@ -34,7 +34,7 @@ from twistedkv.storage.encryption.database import needed_keys
 from twistedkv.storage.encryption.scratch import ScratchFile, open_content
 from twistedkv.storage.mvcc.loading import load
 from twistedkv.storage.mvcc.moment import check_store
-from twistedkv.storage.mvcc.store import Store
+from twistedkv.storage.mvcc.store import META_COMPACTION_DONE, Store
 
 TAKEOVER_CHECK_ROWS: Final = 50_000  # a standby must take over at once, so it leaves a larger database to the scan
 
@@ -50,15 +50,17 @@ def load_state(backend: Backend, config: Config, keys: Store | None = None) -> L
         DamagedError: it is damaged.
         NewerClusterError: a later release of twistedkv has written it.
     """
-    needed_keys(backend.records(Bucket.META), None)  # a backend that has the keys hides their record
-    if keys is None or len(keys.index) + keys.revision - keys.compacted <= TAKEOVER_CHECK_ROWS:
+    meta = backend.records(Bucket.META)
+    needed_keys(meta, None)  # a backend that has the keys hides their record
+    swept = int(meta.get(META_COMPACTION_DONE, b"0"))  # the rows of an unfinished compaction would be read, too
+    if keys is None or len(keys.index) + keys.revision - swept <= TAKEOVER_CHECK_ROWS:
         Capabilities.of(backend).quick_check()
     store = keys or load(backend, config.value_cache_bytes)
     check_store(backend, store)
     shortest_s = min_ttl_s(config.election_timeout_ms // config.heartbeat_interval_ms, config.heartbeat_interval_ms)
     lessor = Lessor(shortest_s, load_leases(backend.records(Bucket.LEASES)))
     lessor.reattach(store.index.leased())
-    cluster, meta = backend.records(Bucket.CLUSTER), backend.records(Bucket.META)
+    cluster = backend.records(Bucket.CLUSTER)
     members, removed = backend.records(Bucket.MEMBERS), backend.records(Bucket.MEMBERS_REMOVED)
     membership = Membership.from_records(members, removed, config.max_learners)
     version = cluster.get(CLUSTER_VERSION, b"").decode()

@@ -21,7 +21,7 @@ from twistedkv.pb.rpc_pb2 import LeaseGrantRequest, PutRequest
 from twistedkv.server.etcdfiles import database
 from twistedkv.server.etcdfiles.database import TIMES, EtcdFile, SnapshotDamagedError
 from twistedkv.server.etcdfiles.writer import StateCopy
-from twistedkv.server.snapshot.load import examine_snapshot, load_state
+from twistedkv.server.snapshot.load import TAKEOVER_CHECK_ROWS, examine_snapshot, load_state
 from twistedkv.slices import at_once
 from twistedkv.state.apply import CLUSTER_VERSION, Applier
 from twistedkv.state.cluster.members import bootstrap_changes
@@ -30,6 +30,8 @@ from twistedkv.state.v2.records import META_DIRECTORY_INDEX
 from twistedkv.state.v2.text import decode
 from twistedkv.storage.backend import MAX_MAIN, BackendError, Batch, Bucket, RevisionTime, pack
 from twistedkv.storage.memory import MemoryBackend
+from twistedkv.storage.mvcc.loading import load
+from twistedkv.storage.mvcc.store import META_COMPACTED, META_COMPACTION_DONE, META_REVISION
 
 
 class RoundTripTests(SynchronousTestCase):
@@ -238,3 +240,23 @@ class FileTests(SynchronousTestCase):
         """A missing file is an OSError, not damage."""
         self.path.unlink()
         self.assertRaises(FileNotFoundError, at_once, examine_snapshot(self.message, self.path, None))
+
+
+class _CheckedBackend(MemoryBackend):
+    checks = 0
+
+    def quick_check(self) -> None:
+        self.checks += 1
+
+
+class TakeoverTests(SynchronousTestCase):
+    def test_unfinished_compaction(self) -> None:
+        """A takeover does not wait for a check of the many rows that a compaction has yet to delete."""
+        backend, revision = _CheckedBackend(), b"%d" % (2 * TAKEOVER_CHECK_ROWS)
+        backend.write(Batch(records={(Bucket.META, name): revision for name in (META_REVISION, META_COMPACTED)}))
+        keys = load(backend, limit_bytes=0)
+        load_state(backend, CONFIG, keys)
+        self.assertEqual(backend.checks, 0)
+        backend.write(Batch(records={(Bucket.META, META_COMPACTION_DONE): revision}))
+        load_state(backend, CONFIG, keys)
+        self.assertEqual(backend.checks, 1)
