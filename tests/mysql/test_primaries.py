@@ -4,14 +4,18 @@ from __future__ import annotations
 
 from contextlib import closing
 
+from twisted.trial.unittest import SynchronousTestCase
+
 from tests.mysql.logcase import DURABLE
-from tests.support.mysql import MYSQLD, Server, run
+from tests.support.mysql import MYSQLD, UNSAFE, Server, new_database, run
 from tests.support.servers.cluster import until
 from tests.support.servers.postgresql import refusing_port
 from tests.support.storage import primaries
 from twistedkv.storage.backend import Batch
 from twistedkv.storage.contract import put
-from twistedkv.storage.mysql.dialect import STATE_LOCK
+from twistedkv.storage.mysql.dialect import STATE_LOCK, MySQL
+from twistedkv.storage.mysql.url import parse
+from twistedkv.storage.sql.backend import SQLBackend
 
 
 class PrimariesTests(primaries.TwoServers):
@@ -55,3 +59,15 @@ class PrimariesTests(primaries.TwoServers):
                 return run(self.url(1), "SELECT COUNT(*) FROM revisions") == [(1,)]
 
             until("the member has moved", has_moved)
+
+
+class LoneServerTests(SynchronousTestCase):
+    """The test has a server of its own."""
+
+    def test_server_without_an_id(self) -> None:
+        """MySQL then answers SHOW REPLICA STATUS with an error, which only means that it is no replica."""
+        server = Server([*UNSAFE, "--server-id=0"])
+        self.addCleanup(server.remove)
+        with closing(SQLBackend(MySQL(parse(new_database(server.url))))) as backend:
+            backend.open()
+            self.assertGreater(backend.size().total, 0)

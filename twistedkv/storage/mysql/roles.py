@@ -32,6 +32,7 @@ _CLUSTER: Final = ("wsrep_cluster_state_uuid", "wsrep_cluster_conf_id", "wsrep_i
 _NODE: Final = ("wsrep_ready", "wsrep_cluster_size", "wsrep_gcomm_uuid")
 _NO_TABLE: Final = 1146
 _NO_PRIVILEGE: Final = 1227
+_NO_REPLICATION: Final = 1794  # server_id is 0, or the tables of replication are unusable, as after some restores
 _UNREACHABLE: Final = (2003, 2013)
 
 
@@ -128,7 +129,7 @@ def is_replica(session: Session, settings: Mapping[str, str]) -> bool:
             names = [column[0] for column in cursor.description or ()]
             channels = [dict(zip(names, row, strict=True)) for row in cursor.fetchall()]
     except Error as error:
-        if advice.number_of(error) != _NO_PRIVILEGE:
+        if advice.number_of(error) not in (_NO_PRIVILEGE, _NO_REPLICATION):
             raise
         return False
     return any(channel["Replica_SQL_Running"] == "Yes" for channel in channels)
