@@ -5,6 +5,8 @@ from __future__ import annotations
 from contextlib import closing
 from typing import Any
 
+from pymysql.constants import COMMAND
+from sqlalchemy.exc import DBAPIError
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.mysql import UNSAFE, OnMySQL, Server, new_database, run
@@ -12,8 +14,10 @@ from twistedkv.storage.backend import MAX_MAIN, BackendError, Batch, DatabaseUna
 from twistedkv.storage.contract import EVERYTHING, put
 from twistedkv.storage.mysql.inserts import ROWS_PER_STATEMENT
 from twistedkv.storage.mysql.log import MySQLWithLog
+from twistedkv.storage.mysql.semisync import SemiSync
 from twistedkv.storage.mysql.url import parse
 from twistedkv.storage.sql.backend import SQLBackend
+from twistedkv.storage.sql.log.replication import ReplicationReport
 from twistedkv.storage.sql.log.rows import WALRow
 from twistedkv.storage.sql.schema import raft_log
 
@@ -46,11 +50,18 @@ def written_wal(url: str, sql_mode: str = "") -> tuple[list[WALRow], int]:
         with dialect.transaction(connection):
             dialect.create_tables(connection, [raft_log])
         connection.exec_driver_sql(f"SET SESSION sql_mode = '{sql_mode}'")
+        session: Any = connection.connection.driver_connection
+        session.semi_sync = SemiSync(session, ReplicationReport(url))  # as lock_wal() does on a durable server
         write = dialect.wal_writer(connection)
         for row in WAL_ROWS:
             write(row)
         stored = run(url, "SELECT number, kind, last_index, payload FROM raft_log ORDER BY number")
         return list(map(WALRow._make, stored)), count_of(connection, "execute")
+
+
+def _stale_at_insert(table: str) -> str:
+    """A trigger that raises ER_NEED_REPREPARE."""
+    return f"CREATE TRIGGER stale BEFORE INSERT ON {table} FOR EACH ROW SIGNAL SQLSTATE 'HY000' SET MYSQL_ERRNO = 1615"
 
 
 class PreparedTests(OnMySQL, SynchronousTestCase):
@@ -98,6 +109,38 @@ class PreparedTests(OnMySQL, SynchronousTestCase):
         batch = Batch(numbered(1, first=2))
         self.assertRaises(DatabaseUnavailableError, backend.write, batch)
         self.execute("DROP TRIGGER ends")
+        backend.write(batch)
+        self.assertEqual(backend.scan(0, EVERYTHING, 9), numbered(2))
+
+    def test_stale_statement(self) -> None:
+        """If the server fails to prepare a statement again, as in a series of FLUSH TABLES, the write is repeated."""
+        backend = self.open_backend()
+        self.execute(_stale_at_insert("revisions"))
+        batch = Batch(numbered(1))
+        self.assertRaises(DatabaseUnavailableError, backend.write, batch)
+        self.execute("DROP TRIGGER stale")
+        backend.write(batch)
+        self.assertEqual(backend.scan(0, EVERYTHING, 9), numbered(1))
+
+    def test_stale_statement_of_the_wal(self) -> None:
+        """The WAL's session keeps its lock then, so a standby does not take over."""
+        dialect = MySQLWithLog(parse(self.storage))
+        with dialect.engine_with(lambda _: None).connect() as connection:
+            with dialect.transaction(connection):
+                dialect.create_tables(connection, [raft_log])
+            self.execute(_stale_at_insert("raft_log"))
+            error = self.assertRaises(DBAPIError, dialect.wal_writer(connection), WAL_ROWS[0])
+        self.assertTrue(dialect.keeps_session(error))
+
+    def test_forgotten_statement(self) -> None:
+        """If the server has lost a statement but not the connection, the member begins a new session."""
+        backend: Any = self.open_backend()
+        backend.write(Batch(numbered(1)))
+        session = backend._connection.connection.driver_connection
+        (statement,) = session._statements.values()
+        session._execute_command(COMMAND.COM_STMT_CLOSE, statement.id.to_bytes(4, "little"))
+        batch = Batch(numbered(1, first=2))
+        self.assertRaises(DatabaseUnavailableError, backend.write, batch)
         backend.write(batch)
         self.assertEqual(backend.scan(0, EVERYTHING, 9), numbered(2))
 

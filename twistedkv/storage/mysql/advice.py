@@ -11,19 +11,25 @@ MIN_PACKET_BYTES = 16 << 20  # MariaDB's default; statements with many small val
 DISK_FULL = frozenset({1021, 1114})
 _TOO_LARGE = frozenset({1153})  # for max_allowed_packet
 _DEADLOCK = 1213
+# The server has tried in vain to prepare a statement again, because FLUSH TABLES or a full table_definition_cache kept
+# closing its table. It has not run the statement.
+STALE_STATEMENT = 1615
 _LOGIN_REFUSED = frozenset({1044, 1045, 1129})  # no access to the database, wrong password, blocked host
 _OVERLOADED = frozenset({1040, 1041, 1135, 1203, 1226})  # too many connections, or no memory or threads
 _CONNECTION_FAILED = frozenset({1158, 1159, 1160, 1161, 2002, 2003, 2006, 2013, 2014, 2026, 2055})
 _ROLLED_BACK = frozenset({1180, 1205, 1213, 1317, 3100, 3101})  # a lock, a deadlock, KILL QUERY, or a failed commit
 _SESSION_ENDED = frozenset({1053, 1927, 3169, 4031})  # by a shutdown, KILL, or a timeout
 _SERVER_NOT_WRITABLE = frozenset({1047, 1290, 1792, 1836, 1874, 3032})  # no quorum, read-only, or offline
+# A prepared statement is unknown: a proxy or Aurora has kept the connection, but replaced the session with its locks.
+_SESSION_REPLACED = frozenset({1243})
 
 # These errors can end without a change to the member, so it tries again.
-OUTAGES = (
-    DISK_FULL | _LOGIN_REFUSED | _OVERLOADED | _CONNECTION_FAILED | _ROLLED_BACK | _SESSION_ENDED | _SERVER_NOT_WRITABLE
+OUTAGES = frozenset({STALE_STATEMENT}).union(
+    *(DISK_FULL, _LOGIN_REFUSED, _OVERLOADED, _CONNECTION_FAILED, _ROLLED_BACK),
+    *(_SESSION_ENDED, _SESSION_REPLACED, _SERVER_NOT_WRITABLE),
 )
 # After these the session is replaced: another server may be the primary now, or a limit may have been raised.
-RECONNECTS = _SESSION_ENDED | _SERVER_NOT_WRITABLE | _TOO_LARGE
+RECONNECTS = _SESSION_ENDED | _SESSION_REPLACED | _SERVER_NOT_WRITABLE | _TOO_LARGE
 
 _GRANT = "run GRANT ALL ON {database}.* TO {user}@'HOST', with the host of that account"
 _ADVICE = {
@@ -43,6 +49,7 @@ _ADVICE = {
     (1205,): "another session has locked a table or a row of this member; SHOW PROCESSLIST shows which",
     (1206,): "raise innodb_buffer_pool_size on the server",
     (1290, 1792, 1836, 1874): "name the primary server in --storage, or all servers: mysql://user@host1,host2/database",
+    (STALE_STATEMENT,): "if this happens often, raise table_definition_cache on the server",
     (1665,): "set binlog_format to ROW on the server",
     (1820, 1862): "set a new password with ALTER USER {user}",
     (2002, 2003, 2006, 2013): "check host and port in --storage, and that the server is running",

@@ -359,7 +359,12 @@ class MySQL(DirectDialect):
 
     def bulk_insert(self, connection: Connection, rows: Sequence[RevisionRow]) -> bool:
         session: Any = connection.connection.driver_connection
-        return insert_revisions(session, rows)
+        try:
+            return insert_revisions(session, rows)
+        except DBAPIError as error:
+            if advice.number_of(error.orig) in advice.RECONNECTS:  # SQLAlchemy would keep the session
+                connection.invalidate()
+            raise
 
     def drop_if_damaged(self, connection: Connection, tables: Sequence[Table]) -> None:
         # DELETE has to read the rows, and only reading all of them would tell which table is corrupt. Views and grants

@@ -21,7 +21,7 @@ from sqlalchemy.ext.compiler import compiles
 from twisted.logger import Logger
 
 from twistedkv.storage.backend import BackendError, DatabaseUnavailableError
-from twistedkv.storage.mysql.advice import DISK_FULL, number_of
+from twistedkv.storage.mysql.advice import DISK_FULL, STALE_STATEMENT, number_of
 from twistedkv.storage.mysql.dialect import STATE_LOCK, MySQL
 from twistedkv.storage.mysql.inserts import insert_wal_row
 from twistedkv.storage.mysql.semisync import SemiSync
@@ -45,7 +45,7 @@ _NOT_INNODB: Final = (
     "SELECT table_name FROM information_schema.tables"
     " WHERE table_schema = DATABASE() AND engine <> 'InnoDB' AND table_name IN %s"
 )
-_REJECTED: Final = (*DISK_FULL, 1205, 1213)  # also: a lock's timeout, a deadlock
+_REJECTED: Final = (*DISK_FULL, STALE_STATEMENT, 1205, 1213)  # also: a lock's timeout, a deadlock
 _NO_SUCH_SESSION: Final = 1094
 _NO_PRIVILEGE: Final = (1095, 1227)
 
