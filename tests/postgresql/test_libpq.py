@@ -134,6 +134,15 @@ class AnswerTests(SynchronousTestCase):
         self.until_unlocked()
         configure("synchronous_standby_names = ''", "synchronous_standby_names is empty")
 
+    def test_date_style(self) -> None:
+        """The WAL works with a DateStyle in which psycopg cannot read times."""
+        self.wal.close()
+        self.other.execute("ALTER ROLE twistedkv SET DateStyle = 'SQL, DMY'")
+        wal, _ = self.location.open()
+        self.addCleanup(wal.close)
+        wal.append(None, entries(1, 1))
+        wal.confirm_owner()
+
     def test_interrupt(self) -> None:
         """A member that stops can end a commit that hangs, and the server releases its lock."""
         self.lose_standby()

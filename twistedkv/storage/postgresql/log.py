@@ -10,7 +10,6 @@ The server's settings decide whether commits wait for a standby. The WAL's sessi
 from __future__ import annotations
 
 from collections.abc import Callable, Generator, Sequence
-from datetime import datetime
 from functools import cached_property
 from typing import Any, Final
 
@@ -49,11 +48,12 @@ _COPY: Final = "COPY (SELECT number, kind, last_index, payload FROM raft_log ORD
 _WAITS_FOR_STANDBY: Final = (
     f"SELECT 1 FROM ({LOCKS}) AS lock JOIN pg_stat_activity USING (pid) WHERE key = ANY(%s) AND wait_event = 'SyncRep'"
 )
+_SETTINGS_LOADED: Final = "extract(epoch FROM pg_conf_load_time())::text"  # psycopg only reads times in DateStyle ISO
 # The server's setting decides whether acknowledged writes also survive the loss of its disk. With "off" they would not
 # even survive a crash. It is set in any case, because a reload could change it to "off" right before a commit.
 _COMMIT_DURABLY: Final = (
     "SELECT set_config(name, CASE reset_val WHEN 'off' THEN 'on' ELSE reset_val END, false),"
-    " current_setting('synchronous_standby_names'), pg_conf_load_time()"
+    f" current_setting('synchronous_standby_names'), {_SETTINGS_LOADED}"
     " FROM pg_settings WHERE name = 'synchronous_commit'"
 )
 _NO_PRIVILEGE: Final = "42501"  # SQLSTATE
@@ -75,7 +75,7 @@ def _now(*_: object, **__: object) -> str:
 class PostgreSQLWithLog(PostgreSQL, LogDialect):
     """A PostgreSQL server that can also hold the WAL. It ends silent sessions from version 14 on."""
 
-    _settings_loaded: datetime | None = None  # when the WAL's session read the server's configuration
+    _settings_loaded = ""  # when the WAL's session read the server's configuration
 
     @cached_property
     def _report(self) -> ReplicationReport:
@@ -105,7 +105,7 @@ class PostgreSQLWithLog(PostgreSQL, LogDialect):
             self._report.note(Replication.SYNCHRONOUS, "")
 
     def confirm(self, connection: Connection) -> None:
-        if connection.exec_driver_sql("SELECT pg_conf_load_time()").scalar() != self._settings_loaded:
+        if connection.exec_driver_sql(f"SELECT {_SETTINGS_LOADED}").scalar() != self._settings_loaded:
             self._follow_settings(connection.exec_driver_sql)  # which takes much longer
 
     def unlock_wal(self, connection: Connection) -> None:
