@@ -18,6 +18,7 @@ from twistedkv.storage.backend import BackendError, Batch
 from twistedkv.storage.contract import EVERYTHING, put
 from twistedkv.storage.postgresql import libpq
 from twistedkv.storage.postgresql.dialect import PostgreSQL
+from twistedkv.storage.postgresql.roles import PostgreSQLHosts
 from twistedkv.storage.sql.backend import SQLBackend
 
 SETTINGS = """
@@ -68,6 +69,16 @@ class PoolerTests(SynchronousTestCase):
         direct = SQLBackend(PostgreSQL(self.server.url, lock_wait_s=0.01))
         direct.open()  # the refused connection has left no lock behind
         direct.close()
+
+    def test_survey_in_transaction_mode(self) -> None:
+        """Asking the servers for their roles leaves no setting in a session that other programs get."""
+        url = self.pooled("transaction\ndefault_pool_size = 1")
+        parameters = {"host": "127.0.0.1", "port": str(url.port), "user": "twistedkv", "dbname": "postgres"}
+        hosts = PostgreSQLHosts(parameters, "it's 100%")
+        hosts.look(hosts.addresses[0])
+        with connect(url) as other:
+            changed = "SELECT name FROM pg_settings WHERE name ~ '^(lock_timeout|search_path)' AND setting <> reset_val"
+            self.assertEqual(other.execute(changed).fetchall(), [])
 
     def test_session_mode(self) -> None:
         """A member works as usual, and keeps others out."""

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from contextlib import closing
+
 from tests.support.servers.cluster import until
 from tests.support.servers.postgresql import Server, connect
 from tests.support.storage import primaries
+from twistedkv.storage.backend import BackendError
 
 
 class PrimariesTests(primaries.TwoServers):
@@ -26,3 +29,26 @@ class PrimariesTests(primaries.TwoServers):
             connection.execute("SELECT pg_reload_conf()")
             shown = "SHOW transaction_read_only"
             until("the server has reloaded", lambda: connection.execute(shown).fetchone() == (value,))
+
+    def make_standby(self, server: int) -> None:
+        self.servers[server].configure("standby.signal", "")
+        self.servers[server].stop()
+        self.servers[server].start()
+
+    def test_serializable_by_default(self) -> None:
+        """A hot standby, which refuses serializable transactions, still shows that it has the longer WAL."""
+        with closing(self.opened(1)) as backend:
+            self.wal_of(backend).close()
+        self.servers[1].configure("postgresql.auto.conf", "default_transaction_isolation = serializable")
+        self.make_standby(1)
+        self.assertIn("lacks", str(self.assertRaises(BackendError, self.opened, 0, 1)))
+
+    def test_wal_in_a_later_schema(self) -> None:
+        """The WAL of another member in ``search_path`` does not make the primary seem outdated."""
+        with closing(self.opened(1)) as other:
+            self.wal_of(other).close()
+        for server in self.servers:
+            with connect(server.url) as connection:
+                connection.execute("CREATE SCHEMA own; ALTER ROLE twistedkv SET search_path = own, public")
+        self.set_read_only(1, True)
+        self.opened(0, 1)

@@ -178,7 +178,7 @@ class PostgreSQL(SeekingDialect):
         self._ends_if_silent = False  # _END_IF_SILENT was run in it
         self._sessions: WeakSet[DriverConnection] = WeakSet()
         self._sessions_lock = Lock()
-        self._servers = Servers(self.display_url, self._interrupted, self.fresh_password)
+        self._servers = Servers(self.display_url, self._schema, self._interrupted, self.fresh_password)
         self._to_defragment: list[str] = []
         self._patience = Patience()
         self._erased_at = ""  # a transaction after the last deletion, while erase() waits for older ones

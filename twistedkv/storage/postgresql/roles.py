@@ -13,9 +13,11 @@ from typing import Any, Final
 import psycopg
 from psycopg.conninfo import conninfo_attempts
 from psycopg.errors import UndefinedTable
+from psycopg.sql import Literal
 
 from twistedkv.storage.postgresql import libpq
 from twistedkv.storage.postgresql.locks import ADVISORY_LOCK, LOCKS, keys_of
+from twistedkv.storage.postgresql.schemas import FIRST_SCHEMA
 from twistedkv.storage.sql.commits import MARK
 from twistedkv.storage.sql.remote.primaries import Copy, Role
 
@@ -23,6 +25,11 @@ LOOK_S: Final = 10.0  # for all statements of one look
 
 # A promoted standby has the system identifier of its primary, but was started at another microsecond.
 _ROLE: Final = "SELECT extract(epoch FROM pg_postmaster_start_time())::text, current_setting('transaction_read_only')"
+_SETTINGS: Final = (
+    "SET TRANSACTION ISOLATION LEVEL READ COMMITTED;"  # a hot standby refuses SERIALIZABLE, which may be the default
+    " SET LOCAL lock_timeout = '1s';"
+    " SELECT set_config('search_path', quote_ident({schema}), true)"  # a later schema may have another member's tables
+)
 
 
 class PostgreSQLHosts:
@@ -30,6 +37,7 @@ class PostgreSQLHosts:
 
     Args:
         parameters: of libpq, after :func:`~twistedkv.storage.postgresql.libpq.complete`.
+        schema: the member's; None as long as no session has chosen it.
 
     Attributes:
         parameters: those for each address.
@@ -39,11 +47,12 @@ class PostgreSQLHosts:
         OperationalError: no name can be resolved.
     """
 
-    def __init__(self, parameters: Mapping[str, str]) -> None:
+    def __init__(self, parameters: Mapping[str, str], schema: str | None) -> None:
         try:
             attempts = conninfo_attempts(parameters)
         except UnicodeError as error:
             raise psycopg.OperationalError("a host is not a valid name; check it in --storage") from error
+        self._schema = schema
         self.parameters = {_address(attempt): attempt for attempt in attempts}
         self.addresses: Sequence[str] = list(self.parameters)
         self.are_several = len(self.addresses) > 1 or "," in parameters.get("host", "")
@@ -54,7 +63,7 @@ class PostgreSQLHosts:
             limit.daemon = True
             limit.start()
             try:
-                return _look(session, address)
+                return _Probe(session, self._schema).look(address)
             finally:
                 limit.cancel()
 
@@ -74,30 +83,42 @@ def _address(attempt: Mapping[str, Any]) -> str:
     return f"{name}:{attempt.get('port') or 5432}"
 
 
-def _look(session: libpq.DriverConnection, address: str) -> Copy:
-    session.autocommit = True
-    session.execute("SET lock_timeout = '1s'")
-    ((server, read_only),) = session.execute(_ROLE).fetchall()
-    held = f"SELECT 1 FROM ({LOCKS}) AS lock WHERE key = ANY(%s)"
-    mark = _value(session, b"", "SELECT value FROM bucket_meta WHERE key = %s", MARK)
-    return Copy(
-        address=address,
-        server=server,
-        role=Role.READ_ONLY if read_only == "on" else Role.PRIMARY,
-        is_in_use=bool(session.execute(held, (keys_of(ADVISORY_LOCK, session.execute),)).fetchall()),
-        writer=None if mark is None else mark.partition(b" ")[0],
-        wal_rows=_value(session, 0, "SELECT max(number) FROM raft_log"),
-    )
+class _Probe:
+    """Runs each query in a transaction of its own, so that a pooler passes no setting on to other programs."""
 
+    def __init__(self, session: libpq.DriverConnection, schema: str | None) -> None:
+        self._session = session
+        self._schema = schema
 
-def _value(session: libpq.DriverConnection, default: object, query: str, *parameters: object) -> Any:
-    """The only value of a query; ``default`` if there is no row or table, and None if it is locked or damaged."""
-    try:
-        row = session.execute(query, parameters).fetchone()
-    except UndefinedTable:
-        return default
-    except psycopg.Error:
-        if session.closed:
-            raise
-        return None
-    return (row[0] if row else None) or default
+    def look(self, address: str) -> Copy:
+        self._session.autocommit = True
+        ((server, read_only),) = self._execute(_ROLE).fetchall()
+        mark = self._value(b"", f"SELECT value FROM bucket_meta WHERE key = decode('{MARK.hex()}', 'hex')")
+        keys = ", ".join(map(str, keys_of(ADVISORY_LOCK, self._execute)))
+        return Copy(
+            address=address,
+            server=server,
+            role=Role.READ_ONLY if read_only == "on" else Role.PRIMARY,
+            is_in_use=bool(self._execute(f"SELECT 1 FROM ({LOCKS}) AS lock WHERE key IN ({keys})").fetchall()),
+            writer=None if mark is None else mark.partition(b" ")[0],
+            wal_rows=self._value(0, "SELECT max(number) FROM raft_log"),
+        )
+
+    def _execute(self, query: str) -> psycopg.Cursor[Any]:
+        schema = FIRST_SCHEMA if self._schema is None else Literal(self._schema).as_string(self._session)
+        cursor = self._session.execute(f"{_SETTINGS.format(schema=schema)}; {query}")
+        while cursor.nextset():
+            pass
+        return cursor
+
+    def _value(self, default: object, query: str) -> Any:
+        """The only value of a query; ``default`` if there is no row or table, and None if it is locked or damaged."""
+        try:
+            row = self._execute(query).fetchone()
+        except UndefinedTable:
+            return default
+        except psycopg.Error:
+            if self._session.closed:
+                raise
+            return None
+        return (row[0] if row else None) or default

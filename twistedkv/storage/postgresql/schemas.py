@@ -23,6 +23,9 @@ _TABLES: Final = {table.name: table for table in (*STATE, *log_metadata.tables.v
 _HISTORY: Final = {revisions.name, key_revisions.name}  # every release has them
 _SYSTEM_SCHEMAS: Final = ("pg_catalog", "pg_temp")  # prefixes; they may be in the path, but a member cannot be in them
 
+FIRST_SCHEMA: Final = (  # an expression for the schema that a member's first session chooses
+    f"(SELECT name FROM unnest(current_schemas(false)) AS name WHERE name !~ '^({'|'.join(_SYSTEM_SCHEMAS)})' LIMIT 1)"
+)
 _PATH: Final = "SELECT current_setting('search_path'), current_schemas(false)::text[], pg_backend_pid()"
 _COLUMNS: Final = (
     "SELECT nspname, relname, array_agg(attname::text) FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace"
@@ -48,6 +51,11 @@ class MemberSchema:
     def __init__(self, database: str) -> None:
         self._database = database
         self._name: str | None = None
+
+    @property
+    def name(self) -> str | None:
+        """None until a session has chosen the schema."""
+        return self._name
 
     def enter(self, connection: Any, _record: object) -> None:
         """Confine a new driver connection to the schema, or close it and raise an error.

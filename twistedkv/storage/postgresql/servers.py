@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 from sqlalchemy import Connection
 
 from twistedkv.storage.backend import DatabaseUnavailableError
+from twistedkv.storage.postgresql.schemas import MemberSchema
 from twistedkv.storage.sql.remote.primaries import Hosts, Primaries
 
 if TYPE_CHECKING:
@@ -20,13 +21,17 @@ class Servers:
 
     Args:
         database: the name for messages.
+        schema: the member's schema on each server.
         interrupted: ends all waiting.
         fresh_password: runs the password command, if there is one.
     """
 
-    def __init__(self, database: str, interrupted: Event, fresh_password: Callable[[], str | None]) -> None:
+    def __init__(
+        self, database: str, schema: MemberSchema, interrupted: Event, fresh_password: Callable[[], str | None]
+    ) -> None:
         self.primaries = Primaries(database, interrupted)
         self._database = database
+        self._schema = schema
         self._fresh_password = fresh_password
         self._several: Mapping[str, str] | None = None  # the parameters of libpq, if they name several servers
 
@@ -40,7 +45,7 @@ class Servers:
 
         if "target_session_attrs" not in parameters:
             return libpq.connect(parameters, context, self._fresh_password)
-        hosts = roles.PostgreSQLHosts(parameters)
+        hosts = roles.PostgreSQLHosts(parameters, self._schema.name)
         self._several = parameters if hosts.are_several else None
         address = self.primaries.choose(hosts) if hosts.are_several else hosts.addresses[0]
         session = libpq.connect(hosts.parameters[address], context, self._fresh_password)
@@ -66,6 +71,6 @@ class Servers:
 
         password = self._fresh_password()
         try:
-            return PostgreSQLHosts({**parameters, "password": password} if password else parameters)
+            return PostgreSQLHosts({**parameters, "password": password} if password else parameters, self._schema.name)
         except OperationalError as error:
             raise DatabaseUnavailableError(f"{self._database}: {error}") from error
