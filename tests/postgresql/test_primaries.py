@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from contextlib import closing
+from typing import Any
 
 from tests.support.servers.cluster import until
 from tests.support.servers.postgresql import Server, connect
 from tests.support.storage import primaries
+from twistedkv.app.data.urls import open_backend
 from twistedkv.storage.backend import BackendError
 
 
@@ -52,3 +54,16 @@ class PrimariesTests(primaries.TwoServers):
                 connection.execute("CREATE SCHEMA own; ALTER ROLE twistedkv SET search_path = own, public")
         self.set_read_only(1, True)
         self.opened(0, 1)
+
+    def test_names_of_a_server_with_a_connection_limit(self) -> None:
+        """The sessions that ask for the roles do not displace the member's own, which use up the limit."""
+        with connect(self.servers[0].url) as connection:
+            connection.execute("CREATE ROLE kv LOGIN CONNECTION LIMIT 2; CREATE SCHEMA kv AUTHORIZATION kv")
+        backend: Any = open_backend(self.url(0, 0, 0).replace("twistedkv@", "kv@"))
+        self.addCleanup(backend.close)
+        backend.open()
+        self.wal_of(backend).close()
+        for _ in range(5):
+            backend.wal_location.open()[0].close()
+        backend.size()
+        self.assertNotIn("disconnecting", str(self.warnings))

@@ -5,9 +5,10 @@ This module imports psycopg, which is optional. So import it only when a connect
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+import re
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing
-from threading import Timer
+from threading import Event, Timer
 from typing import Any, Final
 
 import psycopg
@@ -22,6 +23,9 @@ from twistedkv.storage.sql.commits import MARK
 from twistedkv.storage.sql.remote.primaries import Copy, Role
 
 LOOK_S: Final = 10.0  # for all statements of one look
+SLOT_PAUSES_S: Final = (0.05, 0.1, 0.2, 0.4, 0.8)  # between attempts at a full server; less than primaries.ANSWER_S
+
+_FULL: Final = re.compile("too many (connections|clients)|connection slots")  # a failed login has no SQLSTATE
 
 # A promoted standby has the system identifier of its primary, but was started at another microsecond.
 _ROLE: Final = "SELECT extract(epoch FROM pg_postmaster_start_time())::text, current_setting('transaction_read_only')"
@@ -38,6 +42,7 @@ class PostgreSQLHosts:
     Args:
         parameters: of libpq, after :func:`~twistedkv.storage.postgresql.libpq.complete`.
         schema: the member's; None as long as no session has chosen it.
+        pauses_s: before each further attempt at a server that has no free connection.
 
     Attributes:
         parameters: those for each address.
@@ -47,18 +52,35 @@ class PostgreSQLHosts:
         OperationalError: no name can be resolved.
     """
 
-    def __init__(self, parameters: Mapping[str, str], schema: str | None) -> None:
+    def __init__(self, parameters: Mapping[str, str], schema: str | None, pauses_s: Sequence[float]) -> None:
         try:
             attempts = conninfo_attempts(parameters)
         except UnicodeError as error:
             raise psycopg.OperationalError("a host is not a valid name; check it in --storage") from error
         self._schema = schema
+        self._pauses_s = pauses_s
         self.parameters = {_address(attempt): attempt for attempt in attempts}
         self.addresses: Sequence[str] = list(self.parameters)
         self.are_several = len(self.addresses) > 1 or "," in parameters.get("host", "")
 
+    def when_free(self, connect: Callable[[], libpq.DriverConnection]) -> libpq.DriverConnection:
+        """Call ``connect``, and try again if the server is full.
+
+        All addresses of one server are asked at once, and a closed session counts until its process has ended. So a
+        survey can use up a connection limit that is enough for the member.
+        """
+        for pause_s in self._pauses_s if self.are_several else ():
+            try:
+                return connect()
+            except psycopg.OperationalError as error:
+                if not _FULL.search(str(error)):
+                    raise
+            Event().wait(pause_s)
+        return connect()
+
     def look(self, address: str) -> Copy:
-        with closing(libpq.connect({**self.parameters[address], "target_session_attrs": "any"}, None)) as session:
+        parameters = {**self.parameters[address], "target_session_attrs": "any"}
+        with closing(self.when_free(lambda: libpq.connect(parameters, None))) as session:
             limit = Timer(LOOK_S, session.abort)
             limit.daemon = True
             limit.start()

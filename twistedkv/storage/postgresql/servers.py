@@ -45,10 +45,10 @@ class Servers:
 
         if "target_session_attrs" not in parameters:
             return libpq.connect(parameters, context, self._fresh_password)
-        hosts = roles.PostgreSQLHosts(parameters, self._schema.name)
+        hosts = roles.PostgreSQLHosts(parameters, self._schema.name, roles.SLOT_PAUSES_S)
         self._several = parameters if hosts.are_several else None
         address = self.primaries.choose(hosts) if hosts.are_several else hosts.addresses[0]
-        session = libpq.connect(hosts.parameters[address], context, self._fresh_password)
+        session = hosts.when_free(lambda: libpq.connect(hosts.parameters[address], context, self._fresh_password))
         self.primaries.add(session, address)
         return session
 
@@ -70,7 +70,9 @@ class Servers:
         from twistedkv.storage.postgresql.roles import PostgreSQLHosts  # needs the driver
 
         password = self._fresh_password()
+        if password:
+            parameters = {**parameters, "password": password}
         try:
-            return PostgreSQLHosts({**parameters, "password": password} if password else parameters, self._schema.name)
+            return PostgreSQLHosts(parameters, self._schema.name, pauses_s=())  # the next survey follows soon
         except OperationalError as error:
             raise DatabaseUnavailableError(f"{self._database}: {error}") from error
