@@ -19,10 +19,10 @@ from twistedkv.storage.sql.schema import key_revisions
 class DialectTests(SynchronousTestCase):
     def test_missing_driver(self) -> None:
         """If the driver is not installed, the error names it, without the password."""
-        backend = SQLBackend(PostgreSQL(make_url("postgresql+pg8000://user:secret@host/database")))
+        backend = SQLBackend(PostgreSQL(make_url("postgresql+psycopg2cffi://user:secret@host/database")))
         error = self.assertRaises(BackendError, backend.open)
-        shown = "postgresql+pg8000://user:***@host/database"
-        self.assertEqual(str(error), f"{shown}: the database driver pg8000 is not installed")
+        shown = "postgresql+psycopg2cffi://user:***@host/database"
+        self.assertEqual(str(error), f"{shown}: the database driver psycopg2cffi is not installed")
 
     def test_missing_psycopg(self) -> None:
         """The error has the command that installs the usual driver, for a member that was installed without it."""
