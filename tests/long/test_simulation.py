@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 from pathlib import Path
 from typing import Any
 
@@ -106,9 +107,12 @@ class SabotageTests(SynchronousTestCase):
 
     def test_a_restore_that_broke_off(self) -> None:
         """A member that does not compare its tables replays its log onto rows that have those changes already."""
-        plan = {"faults": ("lost database",), "fault_pause_s": 1.5, "sqlite": True, "size": 3, "snapshot_count": 1000}
+        plan = {"faults": ("lost database", "kill"), "fault_pause_s": 1.5, "sqlite": True, "size": 3}
         with sabotage.LACKING["check-of-the-moment"]():
-            self.caught(Parts(), reconfigures=False, ordeal="", **plan)
+            text = self.caught(Parts(), reconfigures=False, **plan)
+        gc.collect()  # the start that the check has interrupted logs its error only now
+        self.flushLoggedErrors()
+        self.assertIn("has revision", text.splitlines()[-1])
 
     def test_a_forgotten_vote(self) -> None:
         """A member that does not store its vote can vote twice in a term if it restarts in between."""

@@ -11,21 +11,20 @@ from tests.support.etcdfiles import buckets, saved
 from tests.support.pki import ensure_certificates, real_now
 from tests.support.servers.postgresql import new_schema
 from tests.support.storagecommands import StorageCase
-from tests.support.walcase import entries
+from tests.support.walcase import log_for
 from twistedkv.app.data.urls import recorded_storage
 from twistedkv.app.pki.files.shared import shared_authority
 from twistedkv.cli.main import main
 from twistedkv.pb.etcdserver_pb2 import Metadata
 from twistedkv.raft.messages import HardState
 from twistedkv.server.snapshot import restore as restoring
+from twistedkv.storage.backend import Bucket
 from twistedkv.storage.postgresql.log import PostgreSQLWithLog
+from twistedkv.storage.sql.backend import SQLBackend
 from twistedkv.storage.sql.log import session as walsession
 from twistedkv.storage.sql.log.table import WALDatabase
 from twistedkv.storage.wal.directory import WALDirectory
 from twistedkv.storage.wal.disk import Disk
-from twistedkv.storage.wal.format import Recovered
-
-LOG = Recovered(b"member 1", hard_state=HardState(1, 1, 100), entries=entries(1, 100))
 
 
 class CopyTests(StorageCase):
@@ -50,7 +49,9 @@ class CopyTests(StorageCase):
         text = url.set(drivername="postgresql").render_as_string(hide_password=False)
         self.succeed("copy", self.source, text)
         location = WALDatabase(PostgreSQLWithLog(url), keyring=None)
-        location.create(LOG)
+        with SQLBackend(location.database).reading() as reader:
+            self.log = log_for(reader.records(Bucket.META), 100)
+        location.create(self.log)
         self.patch(walsession, "LOCK_WAIT_S", 0.01)
         return text, location
 
@@ -64,7 +65,7 @@ class CopyTests(StorageCase):
         self.assertIn("has no faults: 5 keys", self.succeed("check", target))
         wal, contents = WALDirectory(data / "wal", Disk(), keyring=None).open()
         wal.close()
-        self.assertEqual(contents, LOG)
+        self.assertEqual(contents, self.log)
         self.assertEqual(recorded_storage(data), target)
         other = self.url("other.db")
         self.assertIn("already has the write-ahead log", self.fail_with("copy", source, other, "--data-dir", str(data)))
@@ -79,9 +80,9 @@ class CopyTests(StorageCase):
         shutil.move(data / "wal", data / "wal.new")
         self.succeed(*command)
         wal, contents = WALDirectory(data / "wal", Disk(), keyring=None).open()
-        wal.append(HardState(2, 1, 100), [])
+        wal.append(HardState(self.log.hard_state.term + 1, 1, 100), [])
         wal.close()
-        self.assertEqual(contents, LOG)
+        self.assertEqual(contents, self.log)
         self.assertIn("already has the write-ahead log", self.fail_with(*command))
 
     def test_log_in_use(self) -> None:

@@ -9,18 +9,17 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.postgresql.schemacase import OnPostgreSQL
 from tests.support.servers.postgresql import Server, connect, new_schema
 from tests.support.storage.checksums import ChecksumCases
-from tests.support.walcase import entries
+from tests.support.walcase import log_for
 from tests.unit.server.integrity.damage import FaultCase, SQLDamage
-from twistedkv.raft.messages import HardState, SnapshotMeta
+from twistedkv.server.ids import META_MEMBER, owner_records
 from twistedkv.server.integrity.faults import Repair
-from twistedkv.state.apply import META_APPLIED_INDEX, META_INSTALLED
-from twistedkv.storage.backend import BackendError, Bucket, DamagedError
+from twistedkv.state.apply import META_APPLIED_INDEX, META_APPLIED_TERM, META_INSTALLED
+from twistedkv.storage.backend import BackendError, Batch, Bucket, DamagedError
 from twistedkv.storage.postgresql.log import PostgreSQLWithLog
 from twistedkv.storage.sql.backend import SQLBackend
 from twistedkv.storage.sql.checks.tables import recreate_tables
 from twistedkv.storage.sql.log import table as logtable
 from twistedkv.storage.sql.log.table import WALDatabase
-from twistedkv.storage.wal.format import Recovered
 
 
 class PostgreSQLCheckTests(SQLDamage, FaultCase):
@@ -35,13 +34,13 @@ class PostgreSQLCheckTests(SQLDamage, FaultCase):
     def make_backend(self) -> SQLBackend:
         return SQLBackend(PostgreSQLWithLog(self.url))
 
-    def create_wal(self, last: int, snapshot: int = 0) -> None:
+    def create_wal(self, last: int, snapshot: int = 0, differences: dict[bytes, bytes] | None = None) -> None:
         """Put a log with the entries up to ``last`` into the database, instead of the one that is there."""
         self.run_sql("DROP TABLE IF EXISTS raft_log, raft_log_owner")
         self.patch(logtable, "RECORD_BYTES", 100)  # so that it has several rows
-        contents = Recovered(
-            b"m", SnapshotMeta(snapshot, 1), HardState(1, 1, last), entries(snapshot + 1, last - snapshot)
-        )
+        with self.make_backend().reading() as reader:
+            meta = reader.records(Bucket.META)
+        contents = log_for({**meta, **(differences or {})}, last, snapshot)
         WALDatabase(PostgreSQLWithLog(self.url), keyring=None).create(contents)
 
     def test_log(self) -> None:
@@ -57,6 +56,14 @@ class PostgreSQLCheckTests(SQLDamage, FaultCase):
         self.assert_found(Repair.REPLACE, text.format(1, applied - 1, applied))
         self.create_wal(applied + 9, applied + 1)
         self.assert_found(Repair.REPLACE, text.format(applied + 2, applied + 9, applied))
+
+    def test_log_of_another_history(self) -> None:
+        """A log that has the applied index may still be that of another member, or of another copy of this one."""
+        self.backend.write(Batch(records={(Bucket.META, name): text for name, text in owner_records(1, 2).items()}))
+        applied = int(self.backend.records(Bucket.META)[META_APPLIED_INDEX])
+        for difference, fact in (({META_MEMBER: b"bad"}, "another member"), ({META_APPLIED_TERM: b"99"}, "term")):
+            self.create_wal(applied, differences=difference)
+            self.assertIn(fact, self.check(self.make_backend())[1].lines()[0])
 
     def test_interrupted_installation(self) -> None:
         """After a crash, the log may not have noted yet that a snapshot was installed."""

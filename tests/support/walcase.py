@@ -5,13 +5,16 @@ from __future__ import annotations
 import errno
 import os
 import shutil
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from twistedkv.raft.messages import Entry, HardState
+from twistedkv.pb.etcdserver_pb2 import Metadata
+from twistedkv.raft.messages import Entry, HardState, SnapshotMeta
+from twistedkv.server.ids import META_CLUSTER, META_HISTORY, META_MEMBER
+from twistedkv.state.apply import META_APPLIED_TERM
 from twistedkv.storage.wal.base import DurableWAL
 from twistedkv.storage.wal.disk import Disk
 from twistedkv.storage.wal.files import WAL, Recovered
@@ -107,3 +110,13 @@ class WALCase(SynchronousTestCase):
 
     def files(self) -> list[Path]:
         return sorted(self.directory.iterdir())
+
+
+def log_for(meta: Mapping[bytes, bytes], last: int, snapshot: int = 0) -> Recovered:
+    """A log up to ``last`` that has the member, the history and the term of a database with these records."""
+    member, cluster = (int(meta.get(name, b"0"), 16) for name in (META_MEMBER, META_CLUSTER))
+    identity = Metadata(NodeID=member, ClusterID=cluster, History=meta.get(META_HISTORY))
+    term = int(meta.get(META_APPLIED_TERM, b"1"))
+    logged = [each._replace(term=term) for each in entries(snapshot + 1, last - snapshot)]
+    begin = SnapshotMeta(snapshot, term) if snapshot else SnapshotMeta()
+    return Recovered(identity.SerializeToString(), begin, HardState(term, 1, last), logged)

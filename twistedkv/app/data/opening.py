@@ -146,7 +146,8 @@ class StorageService(Service):
             else:
                 loaded = await self._load(backend)
         self._check(loaded, log)
-        loaded = await self.worker.run(_with_fitting_times, backend, loaded)
+        if loaded.last_second:
+            loaded = await self.worker.run(_with_fitting_times, backend, loaded)
         log = await self._move_wal(log, directory, location)
         recovered = await self._adapt_wal(loaded, log)
         identity = Metadata.FromString(recovered.metadata)

@@ -6,6 +6,8 @@ from collections.abc import Callable, Mapping
 from contextlib import closing
 from typing import Final, NamedTuple, cast
 
+from google.protobuf.message import DecodeError
+
 from twistedkv.pb.etcdserver_pb2 import Metadata
 from twistedkv.server.ids import META_CLUSTER, META_HISTORY, META_MEMBER
 from twistedkv.server.integrity.faults import Faults, Repair
@@ -163,7 +165,10 @@ def _check_wal(name: str, reader: SQLReader, faults: Faults, keyring: Keyring | 
 def log_mismatch(meta: Mapping[bytes, bytes], wal: Recovered) -> str | None:
     """Why a log does not continue the tables that have these records; None if it does."""
     applied, installed = (number(meta, mark, 0) for mark in (META_APPLIED_INDEX, META_INSTALLED))
-    identity = Metadata.FromString(wal.metadata)
+    try:
+        identity = Metadata.FromString(wal.metadata)
+    except DecodeError:
+        return "it does not name its member"
     owner = meta.get(META_MEMBER), meta.get(META_CLUSTER)
     if META_MEMBER in meta and owner != (b"%x" % identity.NodeID, b"%x" % identity.ClusterID):
         return f"it belongs to member {identity.NodeID:x}, and the other tables to another member"
