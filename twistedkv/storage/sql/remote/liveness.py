@@ -175,7 +175,7 @@ class Watch:
                 return
             if is_new and finding is Finding.WORKING:
                 _log.info("{server} is still working on a statement of this process", server=server)
-            if is_new and finding is Finding.REFUSED:  # the session's password may have expired
+            if finding is Finding.REFUSED:  # the password may have expired; the command's next output may differ
                 with suppress(BackendError):
                     self._password = fresh_password()
             finding = None
