@@ -81,6 +81,22 @@ class ViewTests(ViewCases, AsOwner, SynchronousTestCase):
         self.assertEqual(self.select("SELECT a FROM store"), [])
         self.assertEqual(self.select("SELECT name FROM view_queries WHERE name = 'store'"), [])
 
+    def test_placeholders_of_a_dump(self) -> None:
+        """They are replaced, with or without a record. Another program's view of constants is not."""
+        self.backend.write(Batch([put(2, b"a")]))
+        self.backend.close()
+        for view, constant in (("keys", "NULL"), ("history", "1")):
+            columns = ", ".join(f"{constant} AS `{row[0]}`" for row in run(self.storage, f"DESCRIBE `{view}`"))
+            run(self.storage, f"CREATE OR REPLACE VIEW `{view}` AS SELECT {columns}")
+        self.execute(
+            "CREATE OR REPLACE VIEW store AS SELECT 1 AS a",
+            "DELETE FROM view_queries WHERE name IN ('history', 'store')",
+        )
+        self.backend.open()
+        self.assertEqual(self.select("SELECT key FROM keys"), [("a",)])
+        self.assertEqual(self.select("SELECT key FROM history"), [("a",)])
+        self.assertEqual(self.select("SELECT a FROM store"), [(1,)])
+
     def test_interrupted_creation(self) -> None:
         """A view is still the member's own if the session was lost right after its creation."""
         self.backend.close()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping, Sequence
 
 from sqlalchemy import Connection, func, literal_column, select
@@ -19,6 +20,9 @@ _OF_OTHER_USERS = (
     "SELECT table_name FROM information_schema.views"
     " WHERE table_schema = DATABASE() AND CAST(definer AS BINARY) <> CAST(CURRENT_USER() AS BINARY)"
 )
+_DEFINITIONS = "SELECT table_name, view_definition FROM information_schema.views WHERE table_schema = DATABASE()"
+_CONSTANT_COLUMN = r"(?:1|NULL) AS `(\w+)`"
+_ONLY_CONSTANTS = re.compile(rf"select {_CONSTANT_COLUMN}(?:,{_CONSTANT_COLUMN})*")
 
 
 class MySQLExpressions(Expressions):
@@ -32,6 +36,11 @@ class MySQLExpressions(Expressions):
         # SQL SECURITY INVOKER would shut out the readers who were granted only the views. Their grants outlast this.
         names = connection.exec_driver_sql(_OF_OTHER_USERS).scalars()
         return {name: self.replace_view(f"`{name}`", queries[name]) for name in names if name in queries}
+
+    def placeholders(self, connection: Connection, queries: Mapping[str, str]) -> Sequence[str]:
+        # A dump first creates each view with constants for its columns, and gives it its query only at the very end.
+        views = connection.exec_driver_sql(_DEFINITIONS).all()
+        return [name for name, found in views if name in queries and _is_placeholder(connection, found, queries[name])]
 
     def text(self, data: Value) -> Value:
         raw = _sql(data)
@@ -73,6 +82,15 @@ class MySQLExpressions(Expressions):
         )
         tries = *(latest.where(first > main - window) for window in _WINDOWS), latest
         return self.time(func.coalesce(*(each.scalar_subquery() for each in tries)))
+
+
+def _is_placeholder(connection: Connection, definition: str | None, query: str) -> bool:
+    """Whether a view has only constants, under the names of the query's columns. An earlier release had fewer."""
+    if definition is None or not _ONLY_CONSTANTS.fullmatch(definition):
+        return False
+    found = re.findall(_CONSTANT_COLUMN, definition)
+    with connection.exec_driver_sql(f"SELECT * FROM ({query}) AS own LIMIT 0") as result:
+        return found == list(result.keys())[: len(found)]
 
 
 def _sql(value: Value) -> str:

@@ -32,6 +32,14 @@ class Expressions:
         """
         return {}
 
+    def placeholders(self, connection: Connection, queries: Mapping[str, str]) -> Sequence[str]:
+        """The names of the views that an interrupted restore of a dump has left in place of the member's.
+
+        Args:
+            queries: of the member's views, by their names.
+        """
+        return ()
+
     def text(self, data: Value) -> Value:
         """``data`` as text. Ideally only if it is UTF-8 without zero bytes, and else ``\\x`` and hexadecimal digits."""
         return self.ascii(data)

@@ -53,8 +53,10 @@ def update_views(connection: Connection, dialect: Dialect) -> None:
     sql = dialect.views
     if sql is None:
         return
-    existing = {row.name: row.query for row in connection.execute(select(view_queries))}
     queries = _queries(connection, dialect, sql)
+    for name in sql.placeholders(connection, queries):
+        _record(connection, name, "")  # it is the member's, but does not have its query
+    existing = {row.name: row.query for row in connection.execute(select(view_queries))}
     for name, query in queries.items():
         quoted = connection.dialect.identifier_preparer.quote_identifier(name)
         if name not in existing:  # then a view with this name is another program's, and must not be replaced
