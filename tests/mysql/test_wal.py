@@ -2,9 +2,14 @@
 
 from __future__ import annotations
 
+from contextlib import closing
+
 from tests.mysql.logcase import OnServer
+from tests.support.replayed import fill
 from tests.support.servers import waltable
 from tests.support.walcase import entries
+from twistedkv.server.integrity.check import check_database
+from twistedkv.server.integrity.faults import Faults
 from twistedkv.storage.backend import BackendError
 from twistedkv.storage.contract.log import LogContract
 from twistedkv.storage.contract.log.case import persist
@@ -30,6 +35,18 @@ class LocationTests(waltable.WALTableCase, OnServer):
         self.assertFalse(self.location.exists())
         self.location.create(Recovered(b"again"))
         self.assertEqual(self.open()[1].metadata, b"again")
+
+    def test_check_of_an_empty_table(self) -> None:
+        """It is a fault if a member has used the table, but not after an interrupted creation."""
+        with closing(SQLBackend(self.place.dialect())) as backend:
+            backend.open()
+            fill(backend)
+        self.create().close()
+        for emptied, count in (("raft_log", 1), ("raft_log_owner", 0)):
+            self.execute(f"DELETE FROM {emptied}")
+            faults = Faults()
+            check_database("kv", SQLBackend(self.place.dialect()), faults, lambda *_: None, keyring=None)
+            self.assertEqual(faults.count, count, faults.lines())
 
     def test_table_without_transactions(self) -> None:
         """A log in another engine than InnoDB is refused."""

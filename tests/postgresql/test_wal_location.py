@@ -61,6 +61,7 @@ class WALLocationTests(SynchronousTestCase):
         backend.close()
         error = str(self.assertRaises(BackendError, check_wal_was_moved, config, database))
         self.assertIn("table raft_log is missing; to move it there, start the member once with the --data-dir", error)
+        check_wal_was_moved(replace(config, force_new_cluster=True), database)  # as the error says
         directory = WALDirectory(config.wal_directory, Disk(), keyring=None)
         directory.create(CONTENTS)
         check_wal_was_moved(config, database)

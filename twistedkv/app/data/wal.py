@@ -77,6 +77,7 @@ def check_wal_was_moved(config: Config, database: LogDialect) -> None:
     """Check that this process has the WAL of the member whose data is in the database. Blocks.
 
     Otherwise, the member's CA is on that other disk as well, so this process must not create one for the database.
+    ``--force-new-cluster`` says that the WAL is lost.
 
     Raises:
         BackendError: the WAL is on the disk of another process, or the database cannot be used.
@@ -84,14 +85,18 @@ def check_wal_was_moved(config: Config, database: LogDialect) -> None:
     from twistedkv.storage.sql.log.table import WALDatabase  # slow to import, so only when needed
 
     location = WALDatabase(database, keyring=None)
-    if not WAL.exists(config.wal_directory) and location.is_missing():
+    if not config.force_new_cluster and not WAL.exists(config.wal_directory) and location.is_missing():
         raise missing_wal(config, location)
 
 
 def missing_wal(config: Config, location: WALStorage) -> BackendError:
     """The error for a database that holds data, but whose WAL is not where it belongs."""
     if config.log_in_storage:
-        cure = "to move it there, start the member once with the --data-dir and --wal-dir that it had before"
+        cure = (
+            "to move it there, start the member once with the --data-dir and --wal-dir that it had before. If it was "
+            "there already and the restore of a dump broke off, restore the whole dump again. If it is lost, replace "
+            "this member or, if it is the only one, start it once with --force-new-cluster"
+        )
     elif config.wal_dir and WAL.exists(usual := config.data_dir / "wal"):
         # `storage import` creates it there, and the option is often added later
         cure = f"there is one in {usual}: leave out --wal-dir, or move it to {config.wal_directory}"

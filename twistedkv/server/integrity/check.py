@@ -151,6 +151,12 @@ def _check_wal(name: str, reader: SQLReader, faults: Faults, keyring: Keyring | 
         faults.add(Repair.REPLACE, f"raft_log: row {error.offset}: {error.reason}")
         return
     if wal is None:
+        if reader.has_lost_wal():
+            faults.add(
+                Repair.REPLACE,
+                "raft_log: it is empty, although a member has used it; if that member has its log in files now, only "
+                "drop this table and raft_log_owner",
+            )
         return
     meta = reader.records(Bucket.META)
     if not meta and not wal.snapshot.index:  # the member was killed within its first second

@@ -26,6 +26,9 @@ class Repair(Enum):
     LEASES = "These keys will never expire. Delete them, or put them again with a new lease."
 
 
+_LESSER: Final = (Repair.INDEX, Repair.TIMES, Repair.LEASES)  # such faults may follow from damage, and end with it
+
+
 class Faults:
     """Collects faults. Only the first ones of each repair are kept, because there can be one for each row."""
 
@@ -44,13 +47,16 @@ class Faults:
 
     def lines(self) -> list[str]:
         """The text for the operator: the faults, each group followed by its repair."""
-        lines = []
+        is_damaged = Repair.REPLACE in self._texts
+        groups: dict[Repair, list[str]] = {}
         for repair, texts in self._texts.items():
-            lines += [f"- {text}" for text in texts]
-            if more := self._counts[repair] - len(texts):
-                lines.append(f"- and {more:,} more")
-            lines.append(repair.value)
-        return lines
+            advised = Repair.REPLACE if is_damaged and repair in _LESSER else repair
+            group = groups.setdefault(advised, [])
+            group += [f"- {text}" for text in texts]
+            more = self._counts[repair] - len(texts)
+            if more:
+                group.append(f"- and {more:,} more")
+        return [line for repair, group in groups.items() for line in (*group, repair.value)]
 
 
 def shown(key: bytes) -> str:

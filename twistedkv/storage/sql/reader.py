@@ -6,7 +6,7 @@ from itertools import starmap
 from operator import ne
 from typing import NamedTuple
 
-from sqlalchemy import Connection, LargeBinary, column, exists, func, inspect, not_, or_, select, table
+from sqlalchemy import Connection, LargeBinary, Table, column, exists, func, inspect, not_, or_, select, table
 
 from twistedkv.storage.backend import BackendError, Bucket, RevisionRow, RevisionTime
 from twistedkv.storage.keyring import Keyring
@@ -24,9 +24,10 @@ from twistedkv.storage.sql.schema import (
     key_revisions,
     metadata,
     raft_log,
+    raft_log_owner,
     revision_times,
     revisions,
-    schema_version,
+    stored_version,
 )
 from twistedkv.storage.wal.format import Recovered
 
@@ -51,6 +52,7 @@ class SQLReader:
 
     Raises:
         BackendError: no member has used this database, or a newer release has written it.
+        DamagedError: the version of the tables is missing.
     """
 
     def __init__(self, connection: Connection, dialect: Dialect) -> None:
@@ -61,7 +63,7 @@ class SQLReader:
         known = {*metadata.tables, *(bucket.value for bucket in Bucket), WAL_TABLE}  # before schema 3 without bucket_
         self._tables = known.intersection(inspect(connection).get_table_names())
         dialect.begin_reading(connection, sorted(self._tables))
-        self.version = connection.execute(select(schema_version.c.version)).scalar_one()
+        self.version = stored_version(connection, dialect.display_url)
         check_version(dialect.display_url, self.version)
         self._queries = queries_of(dialect, _CHECKSUMS_VERSION - 1)  # they ignore the checksums; see verify()
 
@@ -80,6 +82,15 @@ class SQLReader:
         if WAL_TABLE not in self._tables:
             return None
         return self._dialect.read_wal(self._connection, f"{self._dialect.display_url}, table {WAL_TABLE}", keyring)
+
+    def has_lost_wal(self) -> bool:
+        """Whether a member has used the table of the WAL, and that is empty now.
+
+        An interrupted creation may leave it empty, too, but then it has no owner yet.
+        """
+        if WAL_TABLE not in self._tables or self._has_rows(raft_log):
+            return False
+        return inspect(self._connection).has_table(raft_log_owner.name) and self._has_rows(raft_log_owner)
 
     def damage(self) -> list[str]:
         """See :meth:`Dialect.damage`. After such damage, the methods below may fail."""
@@ -154,6 +165,9 @@ class SQLReader:
         is_same = self._dialect.indexed(revisions.c.key) == entry.key
         row = exists().where(revisions.c.revision == entry.revision, is_same, differs)
         return self._connection.execute(select(func.count()).select_from(key_revisions).where(row)).scalar_one()
+
+    def _has_rows(self, stored: Table) -> bool:
+        return self._connection.execute(select(stored.c[0]).limit(1)).first() is not None
 
     def _table_of(self, bucket: Bucket) -> str:
         return buckets[bucket].name if self.version >= 3 else bucket.value

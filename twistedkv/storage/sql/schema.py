@@ -314,6 +314,20 @@ MIGRATIONS: Mapping[int, Migration] = {
 }
 
 
+def stored_version(connection: Connection, database: str) -> int:
+    """The version of the member's tables in ``database``.
+
+    Raises:
+        DamagedError: it is missing.
+    """
+    found: int | None = connection.execute(select(schema_version.c.version)).scalar()
+    if found is None:
+        raise DamagedError(
+            f"{database}: the copy is incomplete, because table schema_version is empty; restore it again"
+        )
+    return found
+
+
 def check_version(database: str, found: int, version: int = VERSION) -> None:
     """Refuse a database with a later schema than ``version``.
 
@@ -383,12 +397,7 @@ def bring_up_to_date(
     if not has_schema(connection):
         create_tables(connection, metadata.tables.values())
         connection.execute(insert(schema_version).values(version=version))
-    found: int | None = connection.execute(select(schema_version.c.version)).scalar()
-    if found is None:
-        raise DamagedError(
-            f"{_display_url(connection)}: the copy is incomplete, because table schema_version is empty; restore it "
-            "again"
-        )
+    found = stored_version(connection, _display_url(connection))
     check_version(_display_url(connection), found, version)
     dialect_of(connection).prepare_tables(connection)
     if found < version:

@@ -227,6 +227,26 @@ class SQLDamage:
             "revision_times: revision 9 has a time, but the last one is 8",
         )
 
+    def test_no_lesser_repair_beside_damage(self) -> None:
+        """Old records make the times look wrong, too, but deleting those would repair nothing."""
+        self.run_sql(
+            "DELETE FROM revision_times",
+            "INSERT INTO revision_times VALUES (8, 100)",
+            f"UPDATE bucket_meta SET value = {self.literal('6')} WHERE key = {self.literal('revision')}",
+        )
+        self.assert_found(
+            Repair.REPLACE,
+            "revisions: there are rows up to revision 8, but the last write ended at 6",
+            "revision_times: revision 8 has a time, but the last one is 6",
+        )
+
+    def test_no_version(self) -> None:
+        """An empty ``schema_version`` is damage."""
+        self.run_sql("DELETE FROM schema_version")
+        _, faults = self.check(self.make_backend())
+        self.assertIn("schema_version is empty", faults.lines()[0])
+        self.assertEqual(faults.lines()[1:], [Repair.REPLACE.value])
+
     def test_tables(self) -> None:
         """A missing table is named."""
         self.run_sql("DROP TABLE bucket_auth")
