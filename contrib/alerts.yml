@@ -245,6 +245,17 @@ groups:
             PostgreSQL, check that the server runs, is the primary, and accepts the member's role. Do not restart the
             member before that, because it could not start. It continues by itself.
 
+      - alert: KVSeveralPrimaries
+        expr: twistedkv_storage_several_primaries == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: Several database servers of {{ $labels.instance }} are writable.
+          description: >-
+            The member goes on, but it could not start again, and no standby can take over. Its log names the servers,
+            and the one that it uses. Stop the others, or make them read-only. Do not restart the member before that.
+
       - alert: KVMemberStuck
         # A member that installs a large snapshot applies nothing either. KVMemberBehind fires if that does not end.
         expr: >-

@@ -354,6 +354,17 @@ def _check_load(facts: ClusterFacts) -> Iterator[Finding]:
             yield Finding(Level.WARNING, text, "Increase the limit (LimitNOFILE in systemd), or close clients")
 
 
+def _check_primaries(facts: ClusterFacts) -> Iterator[Finding]:
+    for each in facts.members:
+        if each.metrics.get("twistedkv_storage_several_primaries", 0):
+            text = f"several database servers of {each.name} are writable, so it cannot restart or fail over"
+            advice = (
+                f"The log of {each.name} names them, and the one that it uses. Stop the others, or make them "
+                'read-only: see "Several servers in one URL" in docs/database-servers.md'
+            )
+            yield Finding(Level.PROBLEM, text, advice)
+
+
 def _check_backups(facts: ClusterFacts) -> Iterator[Finding]:
     ages_s: list[float] = []
     for each in facts.members:
@@ -394,6 +405,7 @@ _CHECKS: Final[tuple[Callable[[ClusterFacts], Iterator[Finding]], ...]] = (
     _check_v2,
     _check_alarms,
     check_stuck,
+    _check_primaries,
     _check_space,
     _check_clocks,
     _check_certificates,

@@ -68,6 +68,22 @@ class TwoServers(SynchronousTestCase):
         self.set_read_only(0, True)
         self.assertIn("name the primary", str(self.assertRaises(BackendError, self.opened, 0, 1)))
 
+    def test_reading(self) -> None:
+        """A reader refuses two primaries. It accepts two names of one server, a replica, and only replicas."""
+
+        def read(*servers: int) -> None:
+            backend: Any = open_backend(self.url(*servers))
+            with backend.reading() as reader:
+                self.assertEqual(reader.missing_tables(), [])
+
+        for server in (0, 1):
+            self.opened(server).close()
+        self.assertIn("writable", str(self.assertRaises(DatabaseUnavailableError, read, 0, 1)))
+        read(1, 1)
+        for server in (0, 1):
+            self.set_read_only(server, True)
+            read(0, 1)
+
     def test_second_primary(self) -> None:
         """The active process warns and goes on, and a standby waits. Beside a rival, nothing is written."""
         self.set_read_only(0, True)

@@ -275,6 +275,16 @@ tests:
         eval_time: 5m
         exp_samples: [{labels: '{alertname="KVStorageFails",job="kv",instance="a"}', value: 1}]
 
+  - name: One member has two writable database servers, and another one had them during a switchover
+    interval: 1m
+    input_series:
+      - {series: 'twistedkv_storage_several_primaries{job="kv",instance="a"}', values: 1+0x3}
+      - {series: 'twistedkv_storage_several_primaries{job="kv",instance="b"}', values: 0 0 0 1}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 3m
+        exp_samples: [{labels: '{alertname="KVSeveralPrimaries",job="kv",instance="a"}', value: 1}]
+
   - name: One member is stuck, and another one installs a snapshot
     interval: 1m
     input_series:

@@ -38,6 +38,11 @@ class CheckTests(SynchronousTestCase):
         """A healthy cluster gives no warning."""
         self.assertEqual(self.found(member(1), member(2), member(3)), [])
 
+    def test_several_primaries(self) -> None:
+        """A member with several writable database servers is a problem."""
+        split, sound = (probe_of({"twistedkv_storage_several_primaries": value}) for value in (1, 0))
+        self.assertRegex(self.found_one(member(1, sound), member(2, split), member(3)), "^problem: .* m2 ")
+
     def test_members(self) -> None:
         """The quorum decides how bad a missing member is."""
         down = [MemberFacts(f"m{number}", number, error="refused") for number in (4, 5)]

@@ -176,6 +176,8 @@ class MySQL(DirectDialect):
         if writes and len(location.servers) > 1:
             hosts = self._hosts(location.password)
             servers = [hosts.servers[self._primaries.choose(hosts)]]
+        elif len(location.servers) > 1:
+            self._primaries.allow_reading(self._hosts(location.password))
         for server in servers:
             if errors and self._interrupted.is_set():
                 break

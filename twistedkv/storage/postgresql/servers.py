@@ -36,16 +36,18 @@ class Servers:
         self._several: Mapping[str, str] | None = None  # the parameters of libpq, if they name several servers
 
     def connect(self, parameters: Mapping[str, str], context: Any) -> DriverConnection:
-        """Open a session. Without ``target_session_attrs`` it only reads, and so any server will do.
+        """Open a session. Without ``target_session_attrs`` it only reads, and so a standby will do.
 
         Raises:
-            DatabaseUnavailableError: the roles of the servers do not allow safe writes.
+            DatabaseUnavailableError: the roles of the servers do not allow safe writes, or there are two primaries.
         """
         from twistedkv.storage.postgresql import libpq, roles  # need the driver
 
-        if "target_session_attrs" not in parameters:
-            return libpq.connect(parameters, context, self._fresh_password)
         hosts = roles.PostgreSQLHosts(parameters, self._schema.name, roles.SLOT_PAUSES_S)
+        if "target_session_attrs" not in parameters:
+            if hosts.are_several:
+                self.primaries.allow_reading(hosts)
+            return hosts.when_free(lambda: libpq.connect(parameters, context, self._fresh_password))
         self._several = parameters if hosts.are_several else None
         address = self.primaries.choose(hosts) if hosts.are_several else hosts.addresses[0]
         session = hosts.when_free(lambda: libpq.connect(hosts.parameters[address], context, self._fresh_password))

@@ -101,12 +101,14 @@ class Dialect(ABC):
         """The output of the password command; None without a command. Blocks.
 
         Raises:
-            DatabaseUnavailableError: the command has failed.
+            DatabaseUnavailableError: the command has failed, or the member is stopping.
         """
         try:
             return self._passwords.password(self._interrupted) if self._passwords else None
         except ValueError as error:
             reason = f"the password command {error}; run it yourself to see why, and note that it gets no shell"
+            if self._interrupted.is_set():
+                reason = "connection refused, because this member is stopping"
             raise DatabaseUnavailableError(f"{self.display_url}: {reason}") from None
 
     def _add_password(self, _dialect: object, _record: object, _arguments: object, options: dict[str, Any]) -> None:

@@ -19,8 +19,8 @@ from twistedkv.storage.wal.format import RecordType, Recovered, WALError, encode
 
 NO_ANSWER_S = 5.0  # after this time, a server that has the WAL counts as unavailable
 NO_ANSWER = (
-    f"no answer for {NO_ANSWER_S:g} s; if the server is running, check whether commits wait for a synchronous standby "
-    "(SyncRep in pg_stat_activity)"
+    f"no answer for {NO_ANSWER_S:g} s; if the server is running, check whether commits wait for a replica "
+    "(PostgreSQL: SyncRep in pg_stat_activity; MySQL and MariaDB: SHOW PROCESSLIST)"
 )
 
 

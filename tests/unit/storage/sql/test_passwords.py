@@ -124,3 +124,9 @@ class OutageTests(SynchronousTestCase):
         for url in ("mysql://kv@db.invalid/kv", "postgresql://kv@db.invalid/kv"):
             self.assertEqual(open_backend(url, self.command).dialect.fresh_password(), "first")
         self.assertEqual(self.runs(), 1)
+
+    def test_member_is_stopping(self) -> None:
+        """The command is not blamed for an interruption."""
+        dialect = open_backend("mysql://kv@db.invalid/kv", "sleep 600").dialect
+        dialect.interrupt()
+        self.assertIn("stopping", str(self.assertRaises(BackendError, dialect.fresh_password)))

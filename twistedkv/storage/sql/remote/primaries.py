@@ -5,6 +5,7 @@ asked for their role and for what they have of the member's database. :class:`Ch
 
 - A process that does not serve the member yet needs exactly one primary, and no other server may be ahead of it.
 - A process that serves the member stays on its server and warns, unless another process has used the other primary.
+- A command that only reads may use any server, but not beside two primaries, of which it could get the outdated one.
 
 A server that does not answer is passed over, or there could be no failover. What it has remains unknown.
 """
@@ -139,6 +140,13 @@ class Choice:
         problem = self._why_outdated(only, [copy for copy in copies if copy.server != only.server])
         return Verdict(None, problem) if problem else Verdict(only)
 
+    def why_not_read(self, copies: Sequence[Copy]) -> str:
+        """Why a session that only reads must not take the first of these servers; empty if it may."""
+        writable = self._writable_servers(copies)
+        if self.is_serving or len(writable) < 2 or not any(copy.role is Role.PRIMARY for copy in writable):
+            return ""
+        return f"{_several(writable)}; one of them may be outdated, so name only the server that you want to read"
+
     def remember(self, copies: Sequence[Copy], verdict: Verdict) -> None:
         """Note a verdict on which the process acts."""
         writable = self._writable_servers(copies)
@@ -172,7 +180,7 @@ class Choice:
         return self.last is not None and copy.address == self.last.address
 
     def _among_several(self, writable: Sequence[Copy]) -> Verdict:
-        several = f"several servers are writable: {' and '.join(map(str, writable))}"
+        several = _several(writable)
         own = self._own_among(writable)
         if own is None:
             return Verdict(None, f"{several}; a second process could serve this member, so {_ONE_PRIMARY}")
@@ -265,6 +273,18 @@ class Primaries:
         if verdict.chosen is None:
             raise DatabaseUnavailableError(f"{self._database}: {verdict.problem}")
         return verdict.chosen.address
+
+    def allow_reading(self, hosts: Hosts) -> None:
+        """Check the servers before a connection that only reads. Blocks.
+
+        Raises:
+            DatabaseUnavailableError: it could get an outdated primary.
+        """
+        copies = _copies(self._survey_twice(hosts))
+        with self._lock:
+            problem = self._choice.why_not_read(copies)
+        if problem:
+            raise DatabaseUnavailableError(f"{self._database}: {problem}")
 
     def add(self, session: Abortable, address: str) -> None:
         """Note a new session that may write."""
@@ -380,6 +400,10 @@ class Primaries:
                     found_s = min(found_s, monotonic())
         _silent.update(address for address in hosts.addresses if not isinstance(answers.get(address), Copy))
         return {address: answers[address] for address in hosts.addresses if address in answers}
+
+
+def _several(writable: Sequence[Copy]) -> str:
+    return f"several servers are writable: {' and '.join(map(str, writable))}"
 
 
 def _copies(answers: Mapping[str, Copy | Exception]) -> list[Copy]:
