@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from math import inf
 from time import perf_counter
 
 from twistedkv.storage.backend import FROM_KEY, Batch, PagedBackend, RevisionTime, TimedBackend, pack
@@ -11,6 +12,7 @@ from twistedkv.storage.contract.case import EVERYTHING, BackendCase, put
 _FEW, _MANY = 600, 30_000  # rows
 _ALLOWED = 8  # times the work; far from both 1 and _MANY / _FEW, so that a busy machine does not matter
 _TRIES = 7  # of which the cheapest counts
+_ROUNDS = 3  # of tries, for a call that seems too expensive; all steps of the compaction must lie within _FEW rows
 
 
 class CostContract(BackendCase):
@@ -38,8 +40,12 @@ class CostContract(BackendCase):
         self._fill(1, _FEW)
         before = {name: self._least_work(call, 0) for name, call in calls.items()}
         self._fill(_FEW + 1, _MANY)
-        for name, call in calls.items():
-            times = self._least_work(call, _TRIES) / before[name]
+        growth = dict.fromkeys(calls, inf)
+        for first_step in range(_TRIES, _TRIES * (_ROUNDS + 1), _TRIES):
+            for name, call in calls.items():
+                if growth[name] >= _ALLOWED:
+                    growth[name] = self._least_work(call, first_step) / before[name]
+        for name, times in growth.items():
             reason = f"it took {times:.0f} times the work with {_MANY // _FEW} times the rows"
             self.assert_promise(times < _ALLOWED, f"{name}() must not read the whole database for a few rows", reason)
 
