@@ -410,9 +410,9 @@ class MySQL(DirectDialect):
         session: Any = connection.connection.driver_connection
         if not self._ends_if_silent:
             connection.exec_driver_sql(f"SET SESSION wait_timeout = {STATE_SILENCE_S}")
-        self._follow_limits(session, partial(rows_of, connection))
         self._ends_if_silent = True
-        self.check_role(connection)
+        self.check_role(connection)  # first, because a node that has left its cluster rejects the next statements
+        self._follow_limits(session, partial(rows_of, connection))
         if self._owner is not None and not self._owner.is_kept(connection):
             connection.invalidate()  # the next one has to claim the row, and finds out whether the data has changed
             raise DatabaseInUseError(f"{self.display_url}: another process has taken over this database")
