@@ -19,8 +19,9 @@ from twistedkv.client.concurrency.lock import LeasedLock, Lock
 from twistedkv.client.concurrency.mirror import Mirror
 from twistedkv.client.concurrency.registration import Registration
 from twistedkv.client.kv.changes import Change, Changes
-from twistedkv.client.kv.instances import Instance, read_instances
+from twistedkv.client.kv.instances import Instance
 from twistedkv.client.kv.rangereader import RangeReader
+from twistedkv.client.kv.statuses import passing, read_statuses
 from twistedkv.client.kv.times import revision_at, times_of
 from twistedkv.client.kv.txn import GrantedLease, Outcome, granted_id, put_request
 from twistedkv.client.kv.values import checked_ttl, decoded, on_json, put_expiring, replace_value, to_json
@@ -355,7 +356,7 @@ class Client:
     @returns_deferred
     async def services(self, name: str = "", tag: str = "") -> list[Instance]:
         """The instances of a service, or of all services, optionally only those with a tag."""
-        return await read_instances(self.channel, name, tag)
+        return passing(await read_statuses(self.channel, name, tag))
 
     # --- other calls -------------------------------------------------------------------------------------------------
 

@@ -21,7 +21,7 @@ from twisted.names import dns
 from twisted.protocols.basic import Int16StringReceiver
 from twisted.protocols.policies import TimeoutMixin
 
-from twistedkv.cli.services.catalog import Catalog
+from twistedkv.client.discovery.catalog import Catalog
 from twistedkv.client.kv.instances import Instance
 
 TTL_S: Final = 1

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import shlex
 import traceback
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Any, Final
 
@@ -17,10 +17,11 @@ from twistedkv.cli.failures import CommandError
 from twistedkv.cli.services.following import text_of
 from twistedkv.cli.services.web import described
 from twistedkv.cli.terminal import printable
-from twistedkv.client.kv.instances import SERVICES, Instance, OnMalformed, instances_in
+from twistedkv.client.kv.instances import Instance
 from twistedkv.errors import KVError
 
 Read = Callable[[bytes, bool], dict[bytes, bytes]]  # see Reading.read; blocks
+Find = Callable[[str], Sequence[Instance]]  # the passing instances of a service, or of all if it is empty; blocks
 
 _REQUIRED: Final = object()
 _NAME: Final = "<template>"  # of its frames in a traceback
@@ -29,9 +30,9 @@ _NAME: Final = "<template>"  # of its frames in a traceback
 class Functions:
     """What a template can call. The sandbox hides attributes that begin with an underscore."""
 
-    def __init__(self, read: Read, on_malformed: OnMalformed) -> None:
+    def __init__(self, read: Read, find: Find) -> None:
         self._read = read
-        self._on_malformed = on_malformed
+        self._find = find
         self._all: dict[str, list[Instance]] | None = None
 
     def key(self, name: str, default: object = _REQUIRED) -> object:
@@ -50,17 +51,14 @@ class Functions:
 
     def service(self, name: str, tag: str = "") -> list[Instance]:
         """The instances of a service, sorted by address."""
-        if self._all is None:
-            found = instances_in(self._read(SERVICES + _name(name) + b"/", True).items(), self._on_malformed)
-        else:
-            found = self._all.get(name, [])
+        found = self._find(_name(name).decode()) if self._all is None else self._all.get(name, [])
         return [each for each in found if not tag or tag in each.tags]
 
     def services(self) -> dict[str, list[Instance]]:
         """The instances of all services, by their names."""
         if self._all is None:
             self._all = {}
-            for each in instances_in(self._read(SERVICES, True).items(), self._on_malformed):
+            for each in self._find(""):
                 self._all.setdefault(each.service, []).append(each)
         return dict(self._all)
 

@@ -10,7 +10,7 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.web.resource import Resource
 from twisted.web.server import NOT_DONE_YET, Request, Site
 
-from twistedkv.cli.services.catalog import Catalog
+from twistedkv.client.discovery.catalog import Catalog
 from twistedkv.client.kv.instances import Instance
 from twistedkv.gocompat.durations import parse_duration_s
 
@@ -21,7 +21,7 @@ _IDLE_S: Final = 120  # longer than the time between two questions of Prometheus
 def described(instance: Instance) -> dict[str, Any]:
     """An instance for JSON."""
     since = instance.since and instance.since.isoformat(timespec="seconds")
-    names = ("service", "address", "host", "port", "tags")
+    names = ("service", "address", "host", "port", "tags", "meta", "weight")
     return {**{name: getattr(instance, name) for name in names}, "since": since}
 
 
@@ -63,7 +63,7 @@ class _Routes(Resource):
             return _json(request, {"error": "the services have not been read yet"}, 503)
         match path:
             case ["health"]:
-                return _json(request, {"is_current": catalog.mirror.is_current})
+                return _json(request, {"is_current": catalog.is_current})
             case ["services"]:
                 return _json(request, {name: len(self._instances(name, tag)) for name in catalog.names()})
             case ["services", name]:

@@ -8,9 +8,10 @@ import re
 import socket
 import ssl
 import subprocess
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import closing, suppress
-from dataclasses import KW_ONLY, dataclass
+from dataclasses import KW_ONLY, dataclass, field
+from datetime import UTC, datetime
 from functools import cached_property
 from http.client import HTTPConnection, HTTPSConnection
 from inspect import isawaitable, iscoroutinefunction
@@ -24,6 +25,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from twistedkv.client.awaitable import call_async
+from twistedkv.client.kv.statuses import CheckResult
 from twistedkv.reactor import Reactor
 from twistedkv.waiting.commands import run_command
 
@@ -45,6 +47,8 @@ class Check:
         interval_s: between two checks. After a failure, the next check comes in half that time.
         failures: in a row, after which the program counts as failed. One success is enough to come back.
         verify: whether to check the certificate of an ``https://`` URL, or the file of its CA.
+        name: under which its result is shown; by default its kind, such as ``http``.
+        headers: of an HTTP request.
 
     Raises:
         ValueError: an argument is invalid.
@@ -56,6 +60,8 @@ class Check:
     timeout_s: float = 1.0
     failures: int = 2
     verify: bool | str | os.PathLike[str] = True
+    name: str = ""
+    headers: Mapping[str, str] = field(default_factory=dict, hash=False, repr=False)
 
     def __post_init__(self) -> None:
         if not (self.interval_s > 0 and self.timeout_s > 0 and self.failures > 0):
@@ -106,7 +112,7 @@ class Check:
         else:
             connection = HTTPConnection(host, url.port or 80, timeout=self.timeout_s)
         with closing(connection):
-            connection.request("GET", urlunsplit(("", "", url.path or "/", url.query, "")))
+            connection.request("GET", urlunsplit(("", "", url.path or "/", url.query, "")), None, self.headers)
             with connection.getresponse() as response:
                 if not 200 <= response.status < 400:
                     raise OSError(f"status {response.status}")
@@ -137,6 +143,9 @@ class Health:
 
     Args:
         in_task: an ``async`` function of the program is written for asyncio.
+
+    Attributes:
+        result: what :meth:`follow` has found. It is failing until the check has passed.
     """
 
     def __init__(self, check: Check, reactor: Reactor, what: str, in_task: bool) -> None:
@@ -146,6 +155,16 @@ class Health:
         self._in_task = in_task
         self._is_running = False  # a thread, possibly after its timeout; there is never more than one
         self._has_failed = False  # and that was logged
+        self.result = CheckResult(check.name or "check", False, "it has not passed yet", datetime.now(UTC))
+
+    async def follow(self, changed: Callable[[], None]) -> None:
+        """Keep ``result`` current until this is cancelled, and call ``changed`` after each change of it."""
+        while True:
+            await self.until_passing()
+            self.result = CheckResult(self.result.name, True, "", datetime.now(UTC))
+            changed()
+            self.result = CheckResult(self.result.name, False, await self.until_failing(), datetime.now(UTC))
+            changed()
 
     async def until_passing(self) -> None:
         """Wait for a check that passes."""
@@ -159,14 +178,15 @@ class Health:
             self._has_failed = False
             _log.info("the check of {what} passes", what=self._what)
 
-    async def until_failing(self) -> None:
-        """Wait until enough checks in a row have failed."""
+    async def until_failing(self) -> str:
+        """Wait until enough checks in a row have failed, and return why."""
         failures, fault = 0, ""
         while failures < self._check.failures:
             await deferLater(self._reactor, self._check.interval_s / (2 if failures else 1))
             fault = await self._fault()
             failures = failures + 1 if fault else 0
         self._report(fault)
+        return fault
 
     def _report(self, fault: str) -> None:
         if not self._has_failed:

@@ -1,14 +1,15 @@
 """The instances of services, as keys below ``services/NAME/``.
 
-The value is the JSON of etcd's gRPC name resolver (``client/v3/naming/endpoints``), with two more fields. They are not
-in its ``Metadata``, because gRPC for Go compares that with ``==``, which panics for a JSON object.
+The value is the JSON of etcd's gRPC name resolver (``client/v3/naming/endpoints``), with some more fields. They are
+not in its ``Metadata``, because gRPC for Go compares that with ``==``, which panics for a JSON object.
 """
 
 from __future__ import annotations
 
 import json
 import re
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from ipaddress import ip_address
@@ -17,21 +18,32 @@ from urllib.parse import urlsplit
 
 from twisted.logger import Logger
 
-from twistedkv.client.kv.rangereader import RangeReader
-from twistedkv.client.transport.channel import Channel
+from twistedkv.pb.keys import as_bytes
 
 SERVICES: Final = b"services/"
 
+MAX_WEIGHT: Final = 65_535  # of an SRV record
+MAX_META_PAIRS: Final = 64  # these three are Consul's limits, too
+MAX_META_NAME_LENGTH: Final = 128
+MAX_META_VALUE_LENGTH: Final = 512
+
 _LABEL: Final = re.compile(r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?")  # RFC 1123 §2.1
 _HOST: Final = re.compile(r"(?=.{1,253}\Z)(?![0-9.]+\Z)([a-z0-9_][a-z0-9_-]{0,62})(\.[a-z0-9_][a-z0-9_-]{0,62})*")
+_META_NAME: Final = re.compile(rf"[A-Za-z0-9_-]{{1,{MAX_META_NAME_LENGTH}}}")
 _PORTS: Final = {"http": 80, "https": 443}
 
 _log = Logger()
 
+WRONG_SHAPE: Final = (KeyError, TypeError, AttributeError, OverflowError, RecursionError)  # from reading foreign JSON
+
 OnMalformed = Callable[[bytes, ValueError], None]
 
 
-@dataclass(frozen=True, slots=True)
+class _AddressError(ValueError):
+    """Its message quotes the address."""
+
+
+@dataclass(frozen=True, slots=True, init=False)
 class Instance:
     """One instance of a service: ``Instance("web", "10.0.0.5:8080", tags=["v2"])``.
 
@@ -39,25 +51,44 @@ class Instance:
         address: ``host:port``. The argument may also be a URL, or lack the port.
         port: None if the address has none.
         since: when it was registered; None if its key does not say.
+        meta: names with text, such as ``{"zone": "a"}``.
+        weight: its share of the requests, compared with the other instances of its service.
 
     Raises:
-        ValueError: the address or a tag is invalid.
+        ValueError: the address, a tag, the metadata or the weight is invalid.
     """
 
     service: str
     address: str
-    tags: Iterable[str] = ()  # becomes a tuple
-    since: datetime | None = field(default=None, compare=False)
+    tags: tuple[str, ...]
+    since: datetime | None = field(compare=False)
+    meta: Mapping[str, str] = field(hash=False)
+    weight: int
     host: str = field(init=False, repr=False)
     port: int | None = field(init=False, repr=False)
 
-    def __post_init__(self) -> None:
-        host, port = _split(self.address)
-        tags = (self.tags,) if isinstance(self.tags, str) else tuple(self.tags)
-        if not all(isinstance(tag, str) and tag and tag.isprintable() and "," not in tag for tag in tags):
-            raise ValueError("a tag must be printable text without commas")
-        address = (f"[{host}]" if ":" in host else host) + ("" if port is None else f":{port}")
-        for name, value in (("host", host), ("port", port), ("tags", tags), ("address", address)):
+    def __init__(
+        self,
+        service: str,
+        address: str,
+        tags: Iterable[str] = (),
+        since: datetime | None = None,
+        *,
+        meta: Mapping[str, str] | None = None,
+        weight: int = 1,
+    ) -> None:
+        host, port = _split(address)
+        values = {
+            "service": service,
+            "address": (f"[{host}]" if ":" in host else host) + ("" if port is None else f":{port}"),
+            "tags": _checked_tags(tags),
+            "since": since,
+            "meta": _checked_meta(meta or {}),
+            "weight": _checked_weight(weight),
+            "host": host,
+            "port": port,
+        }
+        for name, value in values.items():
             object.__setattr__(self, name, value)
 
     @property
@@ -69,30 +100,69 @@ class Instance:
         """
         return prefix_of(self.service) + self.address.encode()
 
+    def fields(self) -> dict[str, object]:
+        """The fields of its JSON; its age begins now, unless it has one."""
+        since = (self.since or datetime.now(UTC)).isoformat(timespec="seconds")
+        fields: dict[str, object] = {"Op": 0, "Addr": self.address, "Metadata": None, "Tags": self.tags, "Since": since}
+        if self.meta:
+            fields["Meta"] = self.meta
+        if self.weight != 1:
+            fields["Weight"] = self.weight
+        return fields
+
     def encoded(self) -> bytes:
         """The value of its key; its age begins now, unless it has one."""
-        since = (self.since or datetime.now(UTC)).isoformat(timespec="seconds")
-        return json.dumps({"Op": 0, "Addr": self.address, "Metadata": None, "Tags": self.tags, "Since": since}).encode()
+        return json.dumps(self.fields()).encode()
 
     @classmethod
     def parse(cls, key: bytes, value: bytes) -> Instance:
         """The instance in a key, whose value is our JSON, that of etcd's resolver, an address, or a URL.
 
         Raises:
-            ValueError: it is none of these.
+            ValueError: it is none of these. The message does not quote the value, which may hold a password.
         """
         service, slash, _ = key.removeprefix(SERVICES).decode().partition("/")
-        if not (slash and re.fullmatch(r"[a-z0-9_.-]+", service)):  # templates write the name as it is
+        if not (slash and is_service_name(service)):
             raise ValueError("its name is not services/NAME/INSTANCE, with a NAME in lower case")
-        text = value.decode("utf-8-sig").strip()
-        if not text.startswith("{"):
-            return cls(service, text)
         try:
-            fields: dict[str, Any] = {name.lower(): each for name, each in json.loads(text).items()}  # as Go does
-            since = datetime.fromisoformat(fields["since"]).astimezone(UTC) if fields.get("since") else None
-            return cls(service, fields["addr"], fields.get("tags") or (), since)
-        except (KeyError, TypeError, AttributeError, OverflowError, RecursionError, json.JSONDecodeError):
+            text = value.decode("utf-8-sig").strip()
+            return cls.from_fields(service, json_fields(text)) if text.startswith("{") else cls(service, text)
+        except _AddressError:
+            raise ValueError("its value has no address that others can reach, such as 10.0.0.5:8080") from None
+        except (*WRONG_SHAPE, UnicodeDecodeError, json.JSONDecodeError):
             raise ValueError('its value is not JSON such as {"Addr": "10.0.0.5:8080"}') from None
+
+    @classmethod
+    def from_fields(cls, service: str, fields: Mapping[str, Any]) -> Instance:
+        """The instance in the result of :func:`json_fields`. Raises ValueError, or one of ``WRONG_SHAPE``.
+
+        Other programs may use the names ``Meta`` and ``Weight`` in another way. Their instances count without these.
+        """
+        meta, weight = {}, 1
+        with suppress(ValueError):
+            meta = _checked_meta(fields.get("meta", {}))
+        with suppress(ValueError):
+            weight = _checked_weight(fields.get("weight", 1))
+        since = time_of(fields.get("since"))
+        return cls(service, fields["addr"], fields.get("tags") or (), since, meta=meta, weight=weight)
+
+
+def json_fields(text: str) -> dict[str, Any]:
+    """The fields of a JSON object, with names in lower case, because Go ignores their case."""
+    return {name.lower(): each for name, each in json.loads(text).items()}
+
+
+def time_of(text: str | None) -> datetime | None:
+    """The time in a field such as ``Since``; None if it is empty."""
+    try:
+        return datetime.fromisoformat(text).astimezone(UTC) if text else None
+    except ValueError:
+        raise ValueError("its value has a time that is not written like 2026-12-26T10:00:00Z") from None
+
+
+def is_service_name(name: str) -> bool:
+    """Whether keys with this name count. They may have ``_`` and ``.``, which :func:`prefix_of` does not allow."""
+    return re.fullmatch(r"[a-z0-9_.-]+", name) is not None  # templates write the name as it is
 
 
 def prefix_of(service: str) -> bytes:
@@ -107,23 +177,54 @@ def log_malformed(key: bytes, error: ValueError) -> None:
     _log.warn("skipping {key!r}: {error}", key=key.decode(errors="backslashreplace"), error=error)
 
 
-def instances_in(pairs: Iterable[tuple[bytes, bytes]], on_malformed: OnMalformed = log_malformed) -> list[Instance]:
+def instances_in(
+    pairs: Iterable[tuple[str | bytes, bytes]], on_malformed: OnMalformed = log_malformed
+) -> list[Instance]:
     """The instances in keys and their values, such as the ``items()`` of a mirror, sorted by service and address."""
-    found = {}
-    for key, value in pairs:
+    by_key = {}
+    for name, value in pairs:
+        key = as_bytes(name)
         try:
-            each = Instance.parse(key, value)
-            found[each.service, each.address] = each  # an address counts once, however many keys have it
+            by_key[key] = Instance.parse(key, value)
         except ValueError as error:
             on_malformed(key, error)
-    return [found[each] for each in sorted(found)]
+    return [by_key[key] for key in counted_keys(by_key)]
 
 
-async def read_instances(channel: Channel, service: str = "", tag: str = "") -> list[Instance]:
-    """The instances of a service, or of all services, that have a tag if one is given."""
-    reader = RangeReader(channel, SERVICES + (service.encode() + b"/" if service else b""))
-    found = instances_in([(pair.key, pair.value) async for page in reader.pages() for pair in page])
-    return [each for each in found if not tag or tag in each.tags]
+def counted_keys(by_key: Mapping[bytes, Instance]) -> list[bytes]:
+    """One key for each instance, sorted by service and address.
+
+    If several keys have an address, the one that is named after it counts, and otherwise the last one.
+    """
+    chosen: dict[tuple[str, str], bytes] = {}
+    for key in sorted(by_key, key=lambda key: (key.endswith(b"/" + by_key[key].address.encode()), key)):
+        chosen[by_key[key].service, by_key[key].address] = key
+    return [chosen[each] for each in sorted(chosen)]
+
+
+def _checked_tags(tags: Iterable[str]) -> tuple[str, ...]:
+    found = (tags,) if isinstance(tags, str) else tuple(tags)
+    if not all(isinstance(tag, str) and tag and tag.isprintable() and "," not in tag for tag in found):
+        raise ValueError("a tag must be printable text without commas")
+    return found
+
+
+def _checked_meta(meta: object) -> dict[str, str]:
+    if not isinstance(meta, Mapping) or len(meta) > MAX_META_PAIRS:
+        raise ValueError(f"metadata must be a mapping of up to {MAX_META_PAIRS} names to text")
+    for name, value in meta.items():
+        if not (isinstance(name, str) and _META_NAME.fullmatch(name)):
+            allowed = f"up to {MAX_META_NAME_LENGTH} letters, digits, _ and -"
+            raise ValueError(f"{name!r} cannot be a name in metadata; use {allowed}")
+        if not (isinstance(value, str) and value.isprintable() and len(value) <= MAX_META_VALUE_LENGTH):
+            raise ValueError(f"the metadata {name} must be printable text of up to {MAX_META_VALUE_LENGTH} characters")
+    return dict(meta)
+
+
+def _checked_weight(weight: object) -> int:
+    if isinstance(weight, bool) or not isinstance(weight, int) or not 1 <= weight <= MAX_WEIGHT:
+        raise ValueError(f"a weight must be a whole number from 1 to {MAX_WEIGHT}")
+    return weight
 
 
 def _split(address: str) -> tuple[str, int | None]:
@@ -142,5 +243,6 @@ def _split(address: str) -> tuple[str, int | None]:
                 raise ValueError
             host = str(parsed)
     except ValueError:
-        raise ValueError(f"{address[:80]!r} is not an address that others can reach, such as 10.0.0.5:8080") from None
+        shown = "this" if re.search("[@=]", address) else repr(address[:80])  # either may mark a password
+        raise _AddressError(f"{shown} is not an address that others can reach, such as 10.0.0.5:8080") from None
     return host, port or _PORTS.get(parts.scheme)

@@ -11,7 +11,7 @@ from twisted.internet.defer import Deferred
 from twisted.internet.testing import MemoryReactorClock
 from twisted.trial.unittest import SynchronousTestCase
 
-from twistedkv.cli.services.render import Output
+from twistedkv.cli.services.output import Output
 
 
 class OutputTests(SynchronousTestCase):

@@ -13,9 +13,9 @@ from twisted.python.failure import Failure
 
 from tests.support.logs import logged_warnings
 from tests.support.memorycommands import MemoryCommandCase
-from twistedkv.cli.services.catalog import Catalog
 from twistedkv.cli.services.dns import Responder, TCPResponder
 from twistedkv.cli.services.web import CatalogSite
+from twistedkv.client.discovery.catalog import Catalog
 from twistedkv.client.kv.changes import Change
 
 WEB = "web.service.internal"
@@ -43,11 +43,10 @@ class CatalogCase(MemoryCommandCase):
             self.put(f"services/web/{name}", address)
         self.catalog = Catalog(self.channel())
         self.responder = Responder(self.catalog, "service.internal")
-        self.run_now(self.catalog.mirror.__aenter__())
-        self.catalog.load()
+        self.run_now(self.catalog.__aenter__())
 
     def tearDown(self) -> None:
-        self.run_now(self.catalog.mirror.__aexit__(None, None, None))
+        self.run_now(self.catalog.__aexit__(None, None, None))
         super().tearDown()
 
     def ask(self, *question: Any, over_tcp: bool = False, **options: int) -> Any:
@@ -110,7 +109,7 @@ class DNSTests(CatalogCase):
         self.assertIn("services/db/a", str(warnings))
         self.cluster.stop(1)
         self.cluster.advance(60)
-        self.assertEqual((self.addresses(WEB), self.catalog.mirror.is_current), (["10.0.0.5"], False))
+        self.assertEqual((self.addresses(WEB), self.catalog.is_current), (["10.0.0.5"], False))
 
     def test_long_answers(self) -> None:
         """UDP gets as many whole records as fit, beginning with any, and TCP gets all with their addresses."""

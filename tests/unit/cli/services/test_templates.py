@@ -13,6 +13,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from twistedkv.cli.failures import CommandError
 from twistedkv.cli.services.templates import Functions, render
+from twistedkv.client import Instance, instances_in
 
 _TEXT = st.text(st.characters(codec="utf-8", exclude_characters="\0\ufeff") | st.sampled_from("'\"\\$`\n\r #:\x85"))
 _WORDS = _TEXT | st.sampled_from(["no", "1.10", "~", "- a", "a: b", "$(echo a)", "a...\n", "a b " * 100])
@@ -33,9 +34,13 @@ class TemplateTests(SynchronousTestCase):
     def read(self, name: bytes, is_prefix: bool) -> dict[bytes, bytes]:
         return {key: value for key, value in self.keys.items() if key == name or (is_prefix and key.startswith(name))}
 
+    def find(self, service: str) -> list[Instance]:
+        pairs = self.read(f"services/{service}/".encode() if service else b"services/", True)
+        return instances_in(pairs.items(), lambda key, _: self.skipped.append(key))
+
     def render(self, source: str, encoding: str = "utf-8") -> str:
         self.file.write_bytes(source.encode(encoding))
-        return render(self.file, Functions(self.read, lambda key, _: self.skipped.append(key))).decode()
+        return render(self.file, Functions(self.read, self.find)).decode()
 
     def test_functions(self) -> None:
         """A template gets keys, defaults, prefixes and instances, without the malformed ones."""

@@ -1,0 +1,82 @@
+"""``service serve``: answers questions about services by DNS and HTTP."""
+
+from __future__ import annotations
+
+import re
+from contextlib import ExitStack, suppress
+from ipaddress import ip_address
+from typing import Any
+
+import click
+from twisted.internet.defer import Deferred
+from twisted.internet.error import CannotListenError
+
+from twistedkv.cli.command import Command
+from twistedkv.cli.failures import CommandError, Status
+from twistedkv.cli.programs import SignalInbox, run_until
+from twistedkv.cli.services.following import log_to_terminal, say
+from twistedkv.cli.services.web import CatalogSite
+from twistedkv.cli.session import connected
+from twistedkv.client.discovery.catalog import Catalog
+from twistedkv.client.transport.channel import Channel
+
+
+def _listen_address(_: click.Context, __: click.Parameter, text: str | None) -> tuple[str, int] | None:
+    if text is None:
+        return None
+    host, _colon, port = text.rpartition(":")
+    host = "127.0.0.1" if host in ("", "localhost") else host.strip("[]")
+    with suppress(ValueError):
+        if 0 <= int(port) <= 0xFFFF:
+            return str(ip_address(host)), int(port)
+    raise click.BadParameter(f"{text!r} is not an IP address with a port, such as 127.0.0.1:8600")
+
+
+@click.command(cls=Command, example="service serve --dns 127.0.0.1:8600 --http 127.0.0.1:8500")
+@click.option("--dns", metavar="IP:PORT", callback=_listen_address, help="Answer DNS queries here, by UDP and TCP.")
+@click.option("--http", metavar="IP:PORT", callback=_listen_address, help="Serve /services and /prometheus here.")
+@click.option("--domain", default="service.internal", show_default=True, help="The domain of the services in DNS.")
+@connected
+async def serve(channel: Channel, dns: tuple[str, int] | None, http: tuple[str, int] | None, domain: str) -> None:
+    """Answer questions about services, by DNS and HTTP.
+
+    The answers come from memory, and stay as they were while the cluster is down. Anybody who can reach the addresses
+    can read all services.
+    """
+    from twistedkv.cli.services.dns import Responder, TCPResponder, UDPResponder  # twisted.names is slow to import
+
+    domain = domain.lower().strip(".")
+    if not (dns or http):
+        raise CommandError("specify --dns, --http or both, such as --dns=127.0.0.1:8600", Status.BAD_ARGUMENTS)
+    if len(domain) > 150 or not re.fullmatch(r"[a-z0-9-]{1,63}(\.[a-z0-9-]{1,63})*", domain):
+        raise CommandError(f"{domain!r} cannot be a domain in DNS", Status.BAD_ARGUMENTS)
+    log_to_terminal()
+    reactor: Any = channel.reactor  # Twisted's annotations of ports and factories are too narrow
+    catalog = Catalog(channel)
+
+    def shown(host: str, port: int) -> str:
+        return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+
+    with ExitStack() as ports, SignalInbox(reactor) as signals:
+        try:
+            if dns:
+                responder = Responder(catalog, domain)
+                tcp = reactor.listenTCP(dns[1], TCPResponder.factory_for(responder), interface=dns[0])
+                ports.callback(tcp.stopListening)
+                dns = (dns[0], tcp.getHost().port)
+                ports.callback(reactor.listenUDP(dns[1], UDPResponder(responder), dns[0]).stopListening)
+            if http:
+                web = reactor.listenTCP(http[1], CatalogSite(catalog, reactor), 1024, http[0])
+                ports.callback(web.stopListening)
+                http = (http[0], web.getHost().port)
+        except CannotListenError as error:
+            reason = getattr(error.socketError, "strerror", error.socketError)
+            raise CommandError(f"cannot listen on {shown(error.interface, error.port)}: {reason}", Status.IO) from None
+
+        async def follow() -> None:
+            async with catalog:
+                served = [f"{what} on {shown(*where)}" for what, where in (("DNS", dns), ("HTTP", http)) if where]
+                say(f"serving {' and '.join(served)}")
+                await Deferred()
+
+        await run_until(Deferred.fromCoroutine(follow()), Deferred.fromCoroutine(signals.until_stop(None)))

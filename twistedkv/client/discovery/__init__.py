@@ -1,0 +1,1 @@
+"""Services: keeping their instances registered, and following them."""
