@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+from datetime import UTC, datetime, timedelta
 from typing import Final
 
 from playwright.sync_api import Locator, expect
@@ -11,6 +12,7 @@ from playwright.sync_api import Locator, expect
 from tests.console.browser import NARROW, BrowserCase, SharedServerCase, browser
 from tests.support.console import PASSWORD
 from twistedkv.client.kv.instances import Instance
+from twistedkv.client.kv.statuses import CheckResult, Report, maintenance_key, report_key
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.auth_pb2 import Permission
 
@@ -80,6 +82,21 @@ class OverviewTests(SharedServerCase):
         page.reload()
         expect(page.locator(".lately li")).to_contain_text([f"went web {first.address}", f"came web {first.address}"])
         expect(page.get_by_role("main")).not_to_contain_text("hunter2")
+        expect(page.locator("main img")).to_have_count(0)
+
+    def test_sick_instances(self) -> None:
+        """Failing and disabled instances come first, with the reason as text, and follow changes of their status."""
+        page = self.open_page(f"{self.address}#/services")
+        well, sick = Instance("web", "10.0.0.5:80", meta={"zone": MARKUP}), Instance("web", "10.0.0.6:80")
+        failed = CheckResult("http", False, MARKUP, datetime.now(UTC) - timedelta(minutes=5))
+        self.put(well.key.decode(), well.encoded().decode())
+        self.put(report_key(sick).decode(), Report(sick, (failed,)).encoded().decode())
+        web = page.get_by_role("region", name="web")
+        expect(web.locator("tbody tr")).to_contain_text([sick.address, f"http: {MARKUP}", f"zone={MARKUP}"])
+        expect(web.locator(".trouble")).to_contain_text("for 5 min")
+        self.put(maintenance_key(well).decode(), "new disk")
+        expect(web.locator(".counts .badge")).to_have_text(["1 failing", "1 in maintenance"])
+        expect(web.locator(".trouble").last).to_contain_text("new disk")
         expect(page.locator("main img")).to_have_count(0)
 
     def test_long_running(self) -> None:

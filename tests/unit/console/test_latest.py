@@ -71,3 +71,17 @@ class LatestTests(MemoryClusterCase):
         self.patch(services, "MAX_KEYS", 1)
         found = self.ask(services.read_services)
         self.assertEqual((len(found["instances"]), found["more"]), (1, True))
+
+    def test_sick_instances(self) -> None:
+        """An instance with only a report is failing, unless its other key may be among those that were not read."""
+        for address in ("a:1", "b:1", "c:1"):
+            self.put(f"services/web/{address}", address)
+        for address in ("a:2", "c:1"):
+            self.put(f"service-status/web/{address}", f'{{"Addr": "{address}"}}')
+
+        def states() -> list[str]:
+            return [f"{each['address']} {each['state']}" for each in self.ask(services.read_services)["instances"]]
+
+        self.assertEqual(states(), ["a:1 passing", "a:2 failing", "b:1 passing", "c:1 passing"])
+        self.patch(services, "MAX_KEYS", 2)
+        self.assertEqual(states(), ["a:1 passing", "a:2 failing", "b:1 passing"])

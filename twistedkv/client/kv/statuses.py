@@ -10,7 +10,7 @@ under a prefix of its own, and is optional: a program may lack the permission fo
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import datetime
@@ -160,11 +160,18 @@ def parse_entry(key: bytes, value: bytes) -> Entry:
 
 
 def _report(service: str, fields: Mapping[str, Any]) -> Report:
-    checks = tuple(
-        CheckResult(str(each["Name"]), each["Passing"] is True, str(each.get("Output", "")), time_of(each.get("Since")))
-        for each in fields.get("checks") or ()
-    )
+    checks = tuple(map(_check_result, fields.get("checks") or ()))
     return Report(Instance.from_fields(service, fields), checks, fields.get("leaving") is True)
+
+
+def _check_result(fields: Mapping[str, Any]) -> CheckResult:
+    name, output = _text(fields["Name"]), _text(fields.get("Output"))
+    return CheckResult(name, fields["Passing"] is True, output, time_of(fields.get("Since")))
+
+
+def _text(value: object) -> str:
+    """JSON can hold half of a surrogate pair, which could not be written anywhere."""
+    return str(value or "").encode(errors="replace").decode()
 
 
 def _maintenance(instance: Instance, value: bytes) -> Maintenance:
@@ -172,7 +179,7 @@ def _maintenance(instance: Instance, value: bytes) -> Maintenance:
     reason, since = value.decode("utf-8-sig", errors="replace").strip(), None
     with suppress(ValueError, *WRONG_SHAPE):
         fields = json_fields(reason)
-        reason, since = str(fields.get("reason", "")), time_of(fields.get("since"))
+        reason, since = _text(fields.get("reason")), time_of(fields.get("since"))
     return Maintenance(instance.service, instance.address, reason, since)
 
 
@@ -226,17 +233,28 @@ def passing(statuses: Iterable[Status]) -> list[Instance]:
     return [each.instance for each in statuses if each.state is State.PASSING]
 
 
-async def read_statuses(channel: Channel, service: str = "", tag: str = "") -> list[Status]:
-    """All instances of a service, or of all services, that have a tag if one is given, as of one revision.
+async def read_entries(
+    channel: Channel, service: str = "", on_denied: Callable[[], None] = lambda: None
+) -> dict[bytes, Entry]:
+    """The entries of a service, or of all services, as of one revision.
 
-    Without the permission to read ``service-status/``, only the passing ones are found.
+    Args:
+        on_denied: called if the user may not read ``service-status/``. The result then has only passing instances.
     """
     folder = service.encode() + b"/" if service else b""
     listed = RangeReader(channel, SERVICES + folder)
     pairs = await _pairs_of(listed)
-    with suppress(PermissionDeniedError):
+    try:
         pairs += await _pairs_of(RangeReader(channel, STATUSES + folder, listed.revision))
-    return [each for each in statuses_of(entries_in(pairs)) if not tag or tag in each.instance.tags]
+    except PermissionDeniedError:
+        on_denied()
+    return entries_in(pairs)
+
+
+async def read_statuses(channel: Channel, service: str = "", tag: str = "") -> list[Status]:
+    """All instances of a service, or of all services, that have a tag if one is given. See :func:`read_entries`."""
+    found = statuses_of(await read_entries(channel, service))
+    return [each for each in found if not tag or tag in each.instance.tags]
 
 
 async def _pairs_of(reader: RangeReader) -> list[tuple[bytes, bytes]]:

@@ -1,14 +1,16 @@
-"""The instances of services, and which have come and gone."""
+"""The instances of services, how they are doing, and which have come and gone."""
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Iterable, Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import aclosing, suppress
+from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, Final
 
-from twistedkv.client.kv.instances import SERVICES, Instance
+from twistedkv.client.kv.instances import SERVICES, Instance, counted_keys
 from twistedkv.client.kv.rangereader import RangeReader
+from twistedkv.client.kv.statuses import STATUSES, Status, entries_in, maintenance_key, report_key, statuses_of
 from twistedkv.client.kv.times import known_times
 from twistedkv.client.transport.channel import Channel
 from twistedkv.console.actions.latest import latest_revisions
@@ -19,36 +21,68 @@ from twistedkv.errors import PermissionDeniedError
 from twistedkv.pb.keys import FROM_KEY, prefix_end
 from twistedkv.pb.kv_pb2 import Event, KeyValue
 
-MAX_KEYS: Final = 2000  # that are read
+MAX_KEYS: Final = 2000  # that are read below each of the two prefixes
 _CHANGES: Final = 20
+
+
+@dataclass(slots=True)
+class _Read:
+    """The keys in some ranges, as of one revision."""
+
+    ranges: Sequence[tuple[bytes, bytes]]
+    revision: int
+    pairs: dict[bytes, KeyValue] = field(default_factory=dict)
+    first_unread: bytes | None = None
+
+    @property
+    def is_cut(self) -> bool:
+        return self.first_unread is not None
+
+    def covers(self, key: bytes) -> bool:
+        """Whether this key would have been read if it existed."""
+        is_readable = any(start <= key < (end or start + b"\0") for start, end in self.ranges)
+        return is_readable and (self.first_unread is None or key < self.first_unread)
 
 
 async def read_services(session: Session, parameters: Mapping[str, Any]) -> object:
     """The ``instances`` that the user may read, the keys that are ``malformed``, and whether there are ``more``."""
-    ranges = await _readable(session)
-    found: dict[tuple[str, str], tuple[Instance, bytes, int]] = {}  # an address counts once
-    malformed = []
-    count = 0
-    async with aclosing(_pairs_in(session.channel, ranges)) as pairs:
-        async for pair in pairs:
-            if (count := count + 1) > MAX_KEYS:
-                break
-            try:
-                each = Instance.parse(pair.key, pair.value)
-                found[each.service, each.address] = each, pair.key, pair.create_revision
-            except ValueError as error:
-                malformed.append({"name": base64_of(pair.key), "reason": str(error)})
-    times = await known_times(session.channel, {revision for each, _, revision in found.values() if not each.since})
-    instances = [
-        _describe(each, key, revision, each.since or times.get(revision))
-        for _, (each, key, revision) in sorted(found.items())
-    ]
-    return {"instances": instances, "malformed": malformed, "more": count > MAX_KEYS, "mayRead": bool(ranges)}
+    channel = session.channel
+    ranges = await _readable(session, SERVICES)
+    listed = await _read(channel, ranges)
+    reported = await _read(channel, await _readable(session, STATUSES), listed.revision)
+    pairs = listed.pairs | reported.pairs
+    malformed: list[dict[str, str]] = []
+    entries = entries_in(
+        ((key, pair.value) for key, pair in pairs.items()),
+        lambda key, error: malformed.append({"name": base64_of(key), "reason": str(error)}),
+    )
+    by_key = {key: each for key, each in entries.items() if isinstance(each, Instance)}
+    listing = {(by_key[key].service, by_key[key].address): key for key in counted_keys(by_key)}
+    shown: dict[bytes, Status] = {}
+    for status in statuses_of(entries):
+        instance = status.instance
+        key = listing.get((instance.service, instance.address))
+        if key is not None:
+            shown[key] = status
+        elif listed.covers(SERVICES + report_key(instance).removeprefix(STATUSES)):  # else it only seems to be sick
+            key = report_key(instance) if status.is_registered else maintenance_key(instance)
+            if key in pairs:  # a key that was written by hand may spell the address in another way
+                shown[key] = status
+    times = await known_times(
+        channel, {pairs[key].create_revision for key, each in shown.items() if not each.instance.since}
+    )
+    instances = []
+    for key, status in shown.items():
+        revision = pairs[key].create_revision
+        described = _describe(status.instance, key, revision, status.instance.since or times.get(revision))
+        instances.append(described | _describe_status(status))
+    is_cut = listed.is_cut or reported.is_cut
+    return {"instances": instances, "malformed": malformed, "more": is_cut, "mayRead": bool(ranges)}
 
 
 async def read_service_changes(session: Session, parameters: Mapping[str, Any]) -> object:
     """The instances that came, changed and went ``after`` a revision, newest first, and the current ``revision``."""
-    ranges = await _readable(session)
+    ranges = await _readable(session, SERVICES)
     if not ranges:
         return {"revision": "0", "changes": []}
     after = number_of(parameters, "after", 0)
@@ -65,24 +99,43 @@ async def read_service_changes(session: Session, parameters: Mapping[str, Any]) 
     return {"revision": str(now), "changes": changes}
 
 
-async def _readable(session: Session) -> list[tuple[bytes, bytes]]:
-    """The ranges below ``services/`` that the user may read. A trial would appear in the audit log."""
-    last = prefix_end(SERVICES)
+async def _readable(session: Session, prefix: bytes) -> list[tuple[bytes, bytes]]:
+    """The ranges below a prefix that the user may read. A trial would appear in the audit log."""
+    last = prefix_end(prefix)
     found = []
     with suppress(PermissionDeniedError):
         for key, range_end in await readable_ranges(session):
-            start, end = max(key, SERVICES), last if range_end == FROM_KEY else min(range_end or key + b"\0", last)
+            start, end = max(key, prefix), last if range_end == FROM_KEY else min(range_end or key + b"\0", last)
             if start < end:
                 found.append((start, end if range_end else b""))
     return found
 
 
-async def _pairs_in(channel: Channel, ranges: Iterable[tuple[bytes, bytes]]) -> AsyncGenerator[KeyValue, None]:
-    for start, end in (part for each in ranges for part in split_into_prefixes(*each)):
-        async with aclosing(RangeReader(channel, start, is_prefix=bool(end)).pages()) as pages:
+async def _read(channel: Channel, ranges: Sequence[tuple[bytes, bytes]], revision: int = 0) -> _Read:
+    found = _Read(ranges, revision)
+    for start, end in sorted(part for each in ranges for part in split_into_prefixes(*each)):
+        reader = RangeReader(channel, start, found.revision, is_prefix=bool(end))
+        async with aclosing(reader.pages()) as pages:
             async for page in pages:
+                found.revision = reader.revision
                 for pair in page:
-                    yield pair
+                    if len(found.pairs) == MAX_KEYS:
+                        found.first_unread = pair.key
+                        return found
+                    found.pairs[pair.key] = pair
+        found.revision = reader.revision
+    return found
+
+
+def _describe_status(status: Status) -> dict[str, object]:
+    return {
+        "state": status.state,
+        "stateTime": status.since.timestamp() if status.since else 0,
+        "output": status.output,
+        "isRegistered": status.is_registered,
+        "meta": status.instance.meta,
+        "weight": status.instance.weight,
+    }
 
 
 def _describe(instance: Instance, key: bytes, revision: int, time: datetime | None) -> dict[str, object]:

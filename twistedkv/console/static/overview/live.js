@@ -15,10 +15,10 @@ const AGES_S = 10; // how often texts such as "5 min ago" are renewed
  * The answer of `read`, which is called again after keys have changed.
  * @template T
  * @param {(signal: AbortSignal, before?: T) => Promise<T>} read
- * @param {{prefix?: string, rest?: number}} options `rest`: the pause after a call, as a multiple of its duration
+ * @param {{prefixes?: string[], rest?: number}} options `rest`: the pause after a call, as a multiple of its duration
  * @returns {[T | undefined, string]} the latest answer, and the error if the latest call has failed
  */
-export function useLive(read, { prefix = "", rest = 2 } = {}) {
+export function useLive(read, { prefixes = [""], rest = 2 } = {}) {
   const [answer, setAnswer] = useState({ value: /** @type {T | undefined} */ (undefined), error: "" });
   usePolling(async () => setAnswer((before) => ({ ...before })), AGES_S);
   useEffect(() => {
@@ -47,7 +47,8 @@ export function useLive(read, { prefix = "", rest = 2 } = {}) {
       isRunning = false;
     };
     const unsubscribe = subscribe(({ isFirst, skipped, changes }) => {
-      if (isFirst || skipped || changes.some((change) => atob(change.name).startsWith(prefix))) run();
+      const isBelow = changes.some(({ name }) => prefixes.some((prefix) => atob(name).startsWith(prefix)));
+      if (isFirst || skipped || isBelow) run();
     });
     run();
     return () => {

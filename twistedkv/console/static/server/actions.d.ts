@@ -106,8 +106,16 @@ declare namespace server {
   };
   type Instance = Dated & { service: string; address: string; tags: string[] };
   type ServiceChange = Instance & { change: "came" | "changed" | "went" };
+  type InstanceStatus = Instance & {
+    state: "passing" | "failing" | "maintenance" | "leaving";
+    stateTime: number;
+    output: string;
+    isRegistered: boolean;
+    meta: Record<string, string>;
+    weight: number;
+  };
   type Services = {
-    instances: Instance[];
+    instances: InstanceStatus[];
     malformed: { name: string; reason: string }[];
     more: boolean;
     mayRead: boolean;

@@ -1,4 +1,4 @@
-// The services below services/, with their instances, and what came and went lately.
+// The services below services/, with their instances and how they are doing, and what came and went lately.
 import { useRef, useState } from "preact/hooks";
 import { useFeedProblem } from "../changes/feed.js";
 import { joined, useLive, when } from "../overview/live.js";
@@ -14,11 +14,13 @@ import { loadStyles } from "../shared/styles.js";
 
 loadStyles("services/style.css");
 
-const BELOW = { prefix: "services/" };
+const LISTED = { prefixes: ["services/"] };
+const REPORTED = { prefixes: ["services/", "service-status/"] };
 const SERVICES_SHOWN = 20;
 const ROWS_SHOWN = 20;
 const CHANGES = 20;
 const BADGES = { came: "good", changed: "", went: "danger" };
+const STATES = { failing: "danger", maintenance: "warning", leaving: "", passing: "good" }; // the most urgent first
 
 const NO_SERVICES = html`<p>No service is registered. This command keeps an instance of <code>web</code> registered for
     as long as it runs:</p>
@@ -29,32 +31,74 @@ const REFUSED = html`Your user may not read the keys below <code>services/</code
 /** A password that was put below services/ may look like the name of a host. @param {server.Instance} instance */
 function addressLink({ name, address }) {
   const link = html`<a class="address" href=${addressOf(name)}>${address}</a>`;
-  return atob(name).endsWith(address) ? link : html`<${Secret} name=${name}>${link}<//>`;
+  return atob(name).includes(`/${address}`) ? link : html`<${Secret} name=${name}>${link}<//>`;
 }
 
-/** @param {server.Instance} instance */
-function rowOf(instance) {
-  const { name, tags, time, revision } = instance;
+/** Instances that need attention come first, and so do their services. @param {server.InstanceStatus} instance */
+function urgencyOf({ state }) {
+  return state === "leaving" || state === "passing" ? 2 : Object.keys(STATES).indexOf(state);
+}
+
+/** @param {number} time in seconds since 1970 */
+function ageLabel(time) {
   const age = Math.max(0, Math.floor(Date.now() / 1000 - time));
-  return html`<tr key=${name}>
-    <td>${addressLink(instance)}</td>
-    <td>${tags.map((tag) => html`<span class="badge">${tag}</span>${" "}`)}</td>
-    <td class="number muted" title=${time ? `since ${clockLabel(time)}` : undefined}>
-      ${time ? durationLabel(age < 60 ? age : age - (age % 60)) : `revision ${revision}`}
-    </td>
-  </tr>`;
+  return durationLabel(age < 60 ? age : age - (age % 60));
 }
 
-/** @param {{name: string, instances: server.Instance[]}} properties */
+/** @param {server.InstanceStatus} instance */
+function labelsOf({ tags, meta, weight }) {
+  const notes = Object.entries(meta).map(([name, value]) => `${name}=${value}`);
+  if (weight !== 1) notes.push(`weight ${weight}`);
+  return html`${tags.map((tag) => html`<span class="badge">${tag}</span>${" "}`)}
+    ${notes.length > 0 && html`<span class="meta muted">${notes.join(", ")}</span>`}`;
+}
+
+/** Why an instance gets no requests, and since when. @param {server.InstanceStatus} instance */
+function troubleOf({ service, address, state, stateTime, output, isRegistered }) {
+  return html`<tr class="trouble"><td colspan="3">
+    <span class="badge ${STATES[state]}">${state}</span>
+    ${stateTime > 0 && html` <span title="since ${clockLabel(stateTime)}">for ${ageLabel(stateTime)}</span>`}
+    ${!isRegistered && ", and not registered"}
+    ${output && html`<pre class="value" tabindex="0">${output}</pre>`}
+    ${
+      state === "maintenance" &&
+      html`<p class="muted">To end it: <code>tkv service enable ${service} ${address}</code></p>`
+    }
+  </td></tr>`;
+}
+
+/** @param {{instance: server.InstanceStatus}} properties */
+function Rows({ instance }) {
+  const { state, time, revision } = instance;
+  return html`<tr class=${state}>
+      <td>${addressLink(instance)}</td>
+      <td>${labelsOf(instance)}</td>
+      <td class="number muted" title=${time ? `since ${clockLabel(time)}` : undefined}>
+        ${time ? ageLabel(time) : `revision ${revision}`}
+      </td>
+    </tr>
+    ${state !== "passing" && troubleOf(instance)}`;
+}
+
+/** How many instances are in each state. @param {server.InstanceStatus[]} instances */
+function countsOf(instances) {
+  return Object.entries(STATES).map(([state, look]) => {
+    const count = instances.filter((each) => each.state === state).length;
+    const label = state === "maintenance" ? "in maintenance" : state;
+    return count > 0 && html`<span class="badge ${look}">${count} ${label}</span>`;
+  });
+}
+
+/** @param {{name: string, instances: server.InstanceStatus[]}} properties */
 function Service({ name, instances }) {
   const [shown, pages] = usePages(instances, ROWS_SHOWN, `instances of ${name}`);
   return html`<section class="card service" aria-label=${name}>
-    <h2>${icon("services")}${name} <span class="badge good">${countLabel(instances.length, "instance")}</span></h2>
+    <h2>${icon("services")}${name} <span class="counts">${countsOf(instances)}</span></h2>
     <table>
       <thead>
         <tr><th scope="col">Address</th><th scope="col">Tags</th><th scope="col" class="number">Age</th></tr>
       </thead>
-      <tbody>${shown.map(rowOf)}</tbody>
+      <tbody>${shown.map((each) => html`<${Rows} key=${each.name} instance=${each} />`)}</tbody>
     </table>
     ${pages}
   </section>`;
@@ -95,17 +139,18 @@ function Lately({ changes }) {
 }
 
 export function View() {
-  const [answer, error] = useLive((signal) => ask("services", {}, signal), BELOW);
-  const [lately] = useLive(readChanges, BELOW);
+  const [answer, error] = useLive((signal) => ask("services", {}, signal), REPORTED);
+  const [lately] = useLive(readChanges, LISTED);
   const problem = useFeedProblem();
   const [filter, setFilter] = useState("");
   const search = useRef(/** @type {HTMLInputElement | null} */ (null));
   useShortcut("/", "Search services", () => search.current?.select());
   const { instances = [], malformed = [] } = answer ?? {};
   const text = filter.trim().toLowerCase();
-  /** @param {server.Instance} each */
-  const matches = (each) => [each.service, each.address, ...each.tags].join(" ").toLowerCase().includes(text);
-  const found = instances.filter(matches);
+  /** @param {server.Instance & {state?: string}} each */
+  const matches = (each) =>
+    [each.service, each.address, each.state, ...each.tags].join(" ").toLowerCase().includes(text);
+  const found = instances.filter(matches).sort((a, b) => urgencyOf(a) - urgencyOf(b));
   const names = [...new Set(found.map((each) => each.service))];
   const [shown, pages] = usePages(names, SERVICES_SHOWN, "services");
   if (answer && !answer.mayRead) return html`<div class="services">${emptyState("lock", REFUSED)}</div>`;
@@ -116,7 +161,7 @@ export function View() {
     ${
       (hasAny || filter) &&
       html`<div class="toolbar">
-        <input ref=${search} type="search" placeholder="Search" aria-label="Search by name, address or tag"
+        <input ref=${search} type="search" placeholder="Search" aria-label="Search by name, address, tag or state"
           spellcheck=${false} value=${filter} onInput=${withValue(setFilter)} />
         <span class="muted">${countLabel(names.length, "service")}, ${countLabel(found.length, "instance")}</span>
       </div>`
