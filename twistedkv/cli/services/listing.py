@@ -2,33 +2,97 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Sequence
 from datetime import UTC, datetime
+from typing import Final
 
 import click
 
 from twistedkv.admin.ages import age_text
-from twistedkv.cli.command import Command
+from twistedkv.cli.command import Command, settings
 from twistedkv.cli.services.following import log_to_terminal, say
-from twistedkv.cli.services.web import described
+from twistedkv.cli.services.web import described_status
 from twistedkv.cli.session import connected
-from twistedkv.cli.terminal import show_table
-from twistedkv.client.kv.statuses import passing, read_statuses
+from twistedkv.cli.terminal import printable, show_table
+from twistedkv.client.kv.instances import is_service_name
+from twistedkv.client.kv.statuses import STATUSES, State, Status, read_entries, statuses_of
 from twistedkv.client.transport.channel import Channel
+
+_ANY: Final = "any"
+_DETAILS_LENGTH: Final = 100  # characters in a table; JSON has all
+
+
+def service_name(_: click.Context, __: click.Parameter, text: str) -> str:
+    """The callback of an argument that names a service. Case does not matter, as in DNS."""
+    if text and not is_service_name(text.lower()):
+        raise click.BadParameter(f"no service can have the name {text!r}")
+    return text.lower()
 
 
 @click.command("list", cls=Command, example="service list web")
-@click.argument("name", default="")
-@click.option("--tag", default="", metavar="TAG", help="Only the instances with this tag.")
+@click.argument("name", default="", callback=service_name)
+@click.option("--tag", "tags", multiple=True, metavar="TAG", help="Only the instances with this tag. Can be repeated.")
+@click.option(
+    "--state",
+    type=click.Choice([_ANY, *(each.value for each in State)], case_sensitive=False),
+    help="Only the instances in this state. By default, a table has any, and JSON has the passing ones.",
+)
 @connected
-async def list_instances(channel: Channel, name: str, tag: str) -> None:
-    """List the instances of all services, or of one."""
+async def list_instances(channel: Channel, name: str, tags: Sequence[str], state: str | None) -> None:
+    """List the instances of all services, or of one, and how they are doing."""
     log_to_terminal()
-    instances, now = passing(await read_statuses(channel, name, tag)), datetime.now(UTC)
-    rows = [(each.service, each.address, ",".join(each.tags), _age(each.since, now)) for each in instances]
-    show_table(("SERVICE", "ADDRESS", "TAGS", "AGE"), rows, [described(each) for each in instances], numbers=(3,))
-    if not instances:
+
+    def on_denied() -> None:
+        say(f"sick instances are missing, because you may not read the prefix {STATUSES.decode()}{name and name + '/'}")
+
+    wanted_tags = set(filter(None, tags))
+    everything = statuses_of(await read_entries(channel, name, on_denied))
+    tagged = [each for each in everything if wanted_tags.issubset(each.instance.tags)]
+    # Scripts take the addresses in the JSON for instances that they can use.
+    wanted = state or (State.PASSING if settings().write_out == "json" else _ANY)
+    shown = [each for each in tagged if wanted in (_ANY, each.state)]
+    _show(shown)
+    if not tagged:
         say("no such instance is registered; see `tkv service register --help`")
+    elif state is None and len(shown) < len(tagged):
+        say(f"{len(tagged) - len(shown)} of {len(tagged)} instances are not passing; --state=any includes them")
 
 
-def _age(since: datetime | None, now: datetime) -> str:
-    return "-" if since is None else age_text((now - since).total_seconds())
+def _show(statuses: Sequence[Status]) -> None:
+    now = datetime.now(UTC)
+
+    def age(since: datetime | None) -> str:
+        return "-" if since is None else age_text((now - since).total_seconds())
+
+    def state(status: Status) -> str:
+        is_news = status.state is not State.PASSING and status.since is not None
+        return f"{status.state} for {age(status.since)}" if is_news else status.state
+
+    columns: dict[str, Callable[[Status], str]] = {
+        "SERVICE": lambda each: each.instance.service,
+        "ADDRESS": lambda each: each.instance.address,
+        "TAGS": lambda each: ",".join(each.instance.tags),
+        "AGE": lambda each: age(each.instance.since),
+        "STATE": state,
+    }
+    if any(each.instance.weight != 1 for each in statuses):
+        columns["WEIGHT"] = lambda each: str(each.instance.weight)
+    if any(each.instance.meta for each in statuses):
+        columns["META"] = lambda each: ",".join(f"{name}={value}" for name, value in each.instance.meta.items())
+    if any(map(_details, statuses)):
+        columns["DETAILS"] = _details
+    rows = [[cell(each) for cell in columns.values()] for each in statuses]
+    numbers = [at for at, title in enumerate(columns) if title in ("AGE", "WEIGHT")]
+    show_table(list(columns), rows, [described_status(each) for each in statuses], numbers)
+
+
+def _details(status: Status) -> str:
+    """Why an instance gets no requests, in one line. Any program can have written the text."""
+    if status.state is State.PASSING:
+        return ""
+    text = " ".join(status.output.split())
+    if not status.is_registered:
+        text = f"(not registered) {text}".rstrip()
+    if len(text) > _DETAILS_LENGTH:
+        text = text[: _DETAILS_LENGTH - 1] + "…"
+    return printable(text.encode(errors="replace"))

@@ -1,0 +1,169 @@
+"""``service disable`` and ``service enable``: take instances out for maintenance, and put them back."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from datetime import UTC, datetime
+from typing import Final, NoReturn
+
+import click
+from twisted.internet.task import deferLater
+
+from twistedkv.cli.command import Command
+from twistedkv.cli.failures import CommandError, as_command_error
+from twistedkv.cli.failures import Status as ExitStatus
+from twistedkv.cli.output import show
+from twistedkv.cli.services.following import say
+from twistedkv.cli.services.listing import service_name
+from twistedkv.cli.services.web import described_status
+from twistedkv.cli.session import connected
+from twistedkv.cli.terminal import printable
+from twistedkv.client.kv.instances import Instance
+from twistedkv.client.kv.statuses import (
+    STATUSES,
+    Entry,
+    Maintenance,
+    Report,
+    State,
+    Status,
+    maintenance_key,
+    read_entries,
+    report_key,
+    statuses_of,
+)
+from twistedkv.client.transport.channel import Channel
+from twistedkv.pb.methods import DELETE_RANGE, PUT
+from twistedkv.pb.rpc_pb2 import DeleteRangeRequest, PutRequest
+
+MAX_REASON_LENGTH: Final = 1000
+REACTION_S: Final = 5.0  # how long the programs that have registered the instances get to act
+
+_POLL_S: Final = 0.1
+_NAMED: Final = 10  # addresses in a message
+
+Entries = Mapping[bytes, Entry]
+
+_name_argument = click.argument("name", callback=service_name)
+_addresses_argument = click.argument("addresses", metavar="ADDRESS...", nargs=-1, required=True)
+
+
+@click.command(cls=Command, example="service disable web 10.0.0.5:8080 --reason 'new disk'")
+@_name_argument
+@_addresses_argument
+@click.option("--reason", default="", metavar="TEXT", help="Shown beside the instance.")
+@connected
+async def disable(channel: Channel, name: str, addresses: Sequence[str], reason: str) -> None:
+    """Take instances out for maintenance, from any machine.
+
+    They get no requests until they are enabled, even if they restart. Their programs and checks go on. An ADDRESS
+    without a port means all instances of the service on that host.
+    """
+    if len(reason) > MAX_REASON_LENGTH:
+        raise CommandError(f"a reason can have {MAX_REASON_LENGTH} characters", ExitStatus.BAD_ARGUMENTS)
+    chosen = await _chosen(channel, name, addresses)
+    for status in chosen:
+        before = status.maintenance or Maintenance(name, status.instance.address, since=datetime.now(UTC))
+        maintenance = Maintenance(
+            name, before.address, printable(reason.encode(errors="replace")) or before.reason, before.since
+        )
+        await channel.unary(PUT, PutRequest(key=maintenance_key(status.instance), value=maintenance.encoded()))
+    entries = await _after_reaction(channel, name, chosen, _has_yet_to_leave)
+    _show(chosen, entries)
+    for status in chosen:
+        for key in _keys_listing(status.instance, entries):
+            say(
+                f"{printable(key)} still exists, so readers that know only such keys, as Go's resolver does, still find"
+                " the instance; delete the key, or stop the program that has registered it"
+            )
+
+
+@click.command(cls=Command, example="service enable web 10.0.0.5:8080")
+@_name_argument
+@_addresses_argument
+@connected
+async def enable(channel: Channel, name: str, addresses: Sequence[str]) -> None:
+    """End the maintenance of instances. They get requests again if their checks pass."""
+    chosen = await _chosen(channel, name, addresses)
+    for status in chosen:
+        await channel.unary(DELETE_RANGE, DeleteRangeRequest(key=maintenance_key(status.instance)))
+    _show(chosen, await _after_reaction(channel, name, chosen, _has_yet_to_return))
+
+
+async def _read(channel: Channel, name: str) -> Entries:
+    def refuse() -> NoReturn:
+        raise CommandError(f"maintenance needs the permission readwrite for the prefix {STATUSES.decode()}{name}/")
+
+    return await read_entries(channel, name, refuse)
+
+
+async def _chosen(channel: Channel, name: str, addresses: Sequence[str]) -> list[Status]:
+    """The instances with these addresses. A typing error must not look like success, so each has to match one."""
+    if not name:
+        raise CommandError("the name of the service is empty", ExitStatus.BAD_ARGUMENTS)
+    with as_command_error(ValueError, status=ExitStatus.BAD_ARGUMENTS):
+        patterns = [Instance(name, each) for each in addresses]
+    known = statuses_of(await _read(channel, name))
+    if not known:
+        raise CommandError(f"the service {name} has no instances; `tkv service list` shows the services")
+    for pattern in patterns:
+        if not any(_matches(pattern, each.instance) for each in known):
+            some = ", ".join(each.instance.address for each in known[:_NAMED])
+            more = f" and {len(known) - _NAMED} more" if len(known) > _NAMED else ""
+            raise CommandError(f"{name} has no instance at {pattern.address}, but at {some}{more}")
+    return [each for each in known if any(_matches(pattern, each.instance) for pattern in patterns)]
+
+
+def _matches(pattern: Instance, instance: Instance) -> bool:
+    return pattern.host == instance.host and pattern.port in (None, instance.port)
+
+
+async def _after_reaction(
+    channel: Channel, name: str, chosen: Sequence[Status], is_awaited: Callable[[Instance, Entries], bool]
+) -> Entries:
+    """The entries once no instance is awaited any more, or after ``REACTION_S``."""
+    clock = channel.reactor
+    until_s = clock.seconds() + REACTION_S
+    while True:
+        entries = await _read(channel, name)
+        if clock.seconds() >= until_s or not any(is_awaited(each.instance, entries) for each in chosen):
+            return entries
+        await deferLater(clock, _POLL_S)
+
+
+def _has_yet_to_leave(instance: Instance, entries: Entries) -> bool:
+    """A program that keeps a report also follows the maintenance, and deletes its key. Others do not."""
+    return report_key(instance) in entries and bool(_keys_listing(instance, entries))
+
+
+def _has_yet_to_return(instance: Instance, entries: Entries) -> bool:
+    report = entries.get(report_key(instance))
+    is_well = isinstance(report, Report) and not report.is_leaving and all(each.is_passing for each in report.checks)
+    return is_well and not _keys_listing(instance, entries)
+
+
+def _keys_listing(instance: Instance, entries: Entries) -> list[bytes]:
+    """Its keys below ``services/``."""
+    return [key for key, each in entries.items() if isinstance(each, Instance) and each.address == instance.address]
+
+
+def _show(chosen: Sequence[Status], entries: Entries) -> None:
+    """Say how the instances are doing now."""
+    now = {each.instance.address: each for each in statuses_of(entries)}
+    lines, described = [], []
+    for instance in (each.instance for each in chosen):
+        status = now.get(instance.address)
+        lines.append(f"{instance.service} {instance.address} is {_state_text(status)}")
+        if status is not None:
+            described.append(described_status(status))
+    show(None, lines, described)
+
+
+def _state_text(status: Status | None) -> str:
+    if status is None:
+        return "not registered; it can come back"
+    if status.state is State.MAINTENANCE:
+        return "in maintenance"
+    if status.state is State.FAILING and not status.output:
+        return "enabled, but its program has not put it back yet"
+    reason = printable(" ".join(status.output.split()).encode(errors="replace"))
+    return f"failing: {reason}" if status.state is State.FAILING else status.state
