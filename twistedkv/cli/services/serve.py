@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from contextlib import ExitStack, suppress
+from functools import partial
 from ipaddress import ip_address
 from typing import Any
 
@@ -43,7 +44,9 @@ async def serve(channel: Channel, dns: tuple[str, int] | None, http: tuple[str, 
     The answers come from memory, and stay as they were while the cluster is down. Anybody who can reach the addresses
     can read all services.
     """
-    from twistedkv.cli.services.dns import Responder, TCPResponder, UDPResponder  # twisted.names is slow to import
+    # twisted.names is slow to import.
+    from twistedkv.cli.services.dns.hosts import look_up_in_thread
+    from twistedkv.cli.services.dns.responder import Responder, TCPResponder, UDPResponder
 
     domain = domain.lower().strip(".")
     if not (dns or http):
@@ -60,7 +63,7 @@ async def serve(channel: Channel, dns: tuple[str, int] | None, http: tuple[str, 
     with ExitStack() as ports, SignalInbox(reactor) as signals:
         try:
             if dns:
-                responder = Responder(catalog, domain)
+                responder = Responder(catalog, domain, reactor, partial(look_up_in_thread, reactor))
                 tcp = reactor.listenTCP(dns[1], TCPResponder.factory_for(responder), interface=dns[0])
                 ports.callback(tcp.stopListening)
                 dns = (dns[0], tcp.getHost().port)
