@@ -241,6 +241,14 @@ class SizeTests(DNSCase):
         self.remove(gone)
         self.assertEqual(set(before) - set(self.addresses(DB)), {gone.host})
 
+    def test_addresses_for_haproxy(self) -> None:
+        """HAProxy would discard truncated addresses. A resolver that offers as little is still told to use TCP."""
+        self.add_many(40)
+        bare = query(DB, dns.A, 512)
+        with_dnssec, with_cookie = bare[:-4] + b"\x80\0\0\0", bare[:-2] + b"\0\x0c\0\x0a\0\x08" + bytes(8)
+        responses = [parsed(self.respond(each)) for each in (bare, with_dnssec, with_cookie)]
+        self.assertEqual([(each.trunc, len(each.answers)) for each in responses], [(0, 29), (1, 29), (1, 29)])
+
     def test_compressed_targets(self) -> None:
         """RFC 2782: targets are not compressed, except in a response that tells the client to ask again by TCP."""
         self.add_many(30)
@@ -315,6 +323,7 @@ class HostNameTests(DNSCase):
             self.assertEqual(records, [(DB, "a.example"), ("a.example", address)])
         for kind in (dns.CNAME, dns.ALL_RECORDS, dns.SRV):
             self.assertEqual(self.addresses(DB, kind), ["a.example"])
+        self.assertEqual([each.ttl for each in self.ask(DB).answers], [0, 1])  # a cached CNAME would hide SRV
         additional = self.ask(DB, dns.SRV).additional
         self.assertEqual([(str(each.name), shown(each)) for each in additional], [("a.example", "10.1.0.1")])
         self.assertEqual(self.looked_up, ["a.example"])

@@ -28,6 +28,8 @@ MAX_TCP_BYTES: Final = 65_535
 MAX_CACHED_RECORDS: Final = 200_000  # about 20 MB
 
 _PLAIN_BYTES: Final = 512  # RFC 1035 §4.2.1
+_RESOLVER_BYTES: Final = 4096  # the most that resolvers offer (RFC 6891 §6.2.5)
+_OPT: Final = struct.Struct("!xHHBxH2x")  # type, size, upper bits of the response code, and flags
 _IDLE_S: Final = 10  # RFC 7766 §6.2.3
 _DNSSEC_OK: Final = 0x8000  # a flag of EDNS that is echoed (RFC 3225 §3)
 
@@ -73,16 +75,20 @@ class Responder:
         """
         if not HEADER.size <= len(data) <= MAX_PUBLIC_BYTES or data[2] & 0x80:  # answering a response could loop
             return False
-        message, question, options, offered_bytes, is_unknown_version = dns.Message(), b"", b"", 0, False
+        message, question, edns = dns.Message(), b"", None
         with suppress(EOFError, ValueError, struct.error, IndexError, TypeError):
             message.fromStr(data)
             edns = next((each for each in message.additional if each.type == dns.OPT), None)
-            if edns:
-                offered_bytes = edns.cls
-                is_unknown_version = bool(edns.ttl & 0xFF0000)  # RFC 6891 §6.1.3
-                options = struct.pack("!xHHBxH2x", dns.OPT, MAX_PUBLIC_BYTES, is_unknown_version, edns.ttl & _DNSSEC_OK)
             question = _question(message, data)
-        query = Query(data, question, options, _limit_bytes(offered_bytes, udp_client), over_tcp=udp_client is None)
+        is_unknown_version = edns is not None and bool(edns.ttl & 0xFF0000)  # RFC 6891 §6.1.3
+        query = Query(
+            message=data,
+            question=question,
+            options=_OPT.pack(dns.OPT, MAX_PUBLIC_BYTES, is_unknown_version, edns.ttl & _DNSSEC_OK) if edns else b"",
+            limit_bytes=_limit_bytes(edns.cls if edns else 0, udp_client),
+            over_tcp=udp_client is None,
+            takes_partial_addresses=edns is not None and _is_like_haproxy(edns),
+        )
         if not question:
             send(response(query, Answer(dns.ENOTIMP if message.opCode else dns.EFORMAT)))
         elif is_unknown_version:
@@ -149,6 +155,16 @@ def _limit_bytes(offered_bytes: int, udp_client: str | None) -> int:
     if offered_bytes > MAX_PUBLIC_BYTES and _is_public(udp_client):
         return MAX_PUBLIC_BYTES
     return min(max(offered_bytes, _PLAIN_BYTES), MAX_UDP_BYTES)
+
+
+def _is_like_haproxy(edns: dns.RRHeader) -> bool:
+    """Whether a client offers a size that only HAProxy usually offers, without the flags and cookies of resolvers.
+
+    HAProxy discards addresses that are marked as truncated, and does not ask again by TCP. So one instance too many
+    would leave it with none.
+    """
+    is_bare = edns.ttl == 0 and edns.rdlength == 0
+    return bool(is_bare and (edns.cls == _PLAIN_BYTES or edns.cls > _RESOLVER_BYTES))
 
 
 @lru_cache(maxsize=1024)

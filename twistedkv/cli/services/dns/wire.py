@@ -41,6 +41,7 @@ class Query:
         message: the query as it was sent.
         question: its encoded question; empty if that is malformed.
         options: the OPT record for the response; empty without EDNS.
+        takes_partial_addresses: whether the addresses that fit are sent as if they were all.
     """
 
     message: bytes
@@ -48,6 +49,7 @@ class Query:
     options: bytes
     limit_bytes: int
     over_tcp: bool
+    takes_partial_addresses: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,9 +110,9 @@ def pointer(offset: int) -> bytes:
     return (0xC000 | offset).to_bytes(_POINTER_BYTES)
 
 
-def nameless(kind: int, data: bytes) -> bytes:
+def nameless(kind: int, data: bytes, ttl_s: int = TTL_S) -> bytes:
     """A record without its name."""
-    return _FIELDS.pack(kind, dns.IN, TTL_S, len(data)) + data
+    return _FIELDS.pack(kind, dns.IN, ttl_s, len(data)) + data
 
 
 def address_type(address: Address) -> int:
@@ -121,6 +123,11 @@ def address_type(address: Address) -> int:
 def address_record(address: Address) -> bytes:
     """An A or AAAA record without its name."""
     return nameless(address_type(address), address.packed)
+
+
+def alias_record(host: bytes) -> bytes:
+    """A CNAME for the asked name. It must not be cached, or a resolver would follow it for SRV queries, too."""
+    return ASKED_NAME + nameless(dns.CNAME, encoded_name(host), ttl_s=0)
 
 
 def alias_pointer(asked_name: bytes) -> bytes:
@@ -136,6 +143,8 @@ def response(query: Query, answer: Answer) -> bytes:
         sections = _with_targets(answer.targets, start, room, query.over_tcp)
     else:
         sections = _with_records(answer, room)
+        if query.takes_partial_addresses and sections.answers:
+            sections.is_truncated = False
     number, flags = struct.unpack_from("!HH", query.message)
     flags = flags & _ECHOED | _RESPONSE | answer.flags
     if sections.is_truncated and not query.over_tcp:  # over TCP, a client has no better way to ask

@@ -130,7 +130,7 @@ class Zone:
         owner = wire.ASKED_NAME
         alias = None if name.is_srv_style else self._alias(instances, has_addresses=bool(weights))
         if alias:
-            answer.alias = wire.ASKED_NAME + wire.nameless(dns.CNAME, wire.encoded_name(alias.encode()))
+            answer.alias = wire.alias_record(alias.encode())
             owner = wire.alias_pointer(name.text)
         wants_all = kind == dns.ALL_RECORDS and not alias  # RFC 1034 §4.3.2: a CNAME is the whole answer to ANY
         addresses = [each for each in weights if wants_all or wire.address_type(each) == kind]
