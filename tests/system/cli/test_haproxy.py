@@ -36,6 +36,8 @@ backend web
     server-template web 250 _web._tcp.service.internal resolvers services resolve-opts allow-dup-ip init-addr none
 backend tagged
     server-template web 5 _web._canary.service.internal resolvers services init-addr none
+backend named
+    server-template db 1 _db._tcp.service.internal resolvers services init-addr none
 """
 
 
@@ -87,6 +89,8 @@ class HAProxyTests(CommandCase):
         self.expect("all are used", usual + canaries)
         self.expect("the ports of one host are used", canaries, "tagged")
         self.assertEqual(set(self.weights("tagged").values()), {2})
+        self.add([Instance("db", "localhost:9000")])
+        self.expect("a host name has its address", [Instance("db", "127.0.0.1:9000")], "named")
 
         sick, disabled, gone, *others = usual
         self.put_all({report_key(sick).decode(): Report(sick, (CheckResult("tcp", False),)).encoded()})

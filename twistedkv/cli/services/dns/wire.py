@@ -59,7 +59,8 @@ class Target:
     Attributes:
         name: of the host, encoded.
         record: the whole record, with that name in full.
-        addresses: the additional records for that name, without the name.
+        addresses: the additional records for that name, without the name. They are repeated for each port of a host,
+            because HAProxy uses an additional record for one server only.
     """
 
     name: bytes
@@ -185,8 +186,7 @@ def _with_targets(targets: Sequence[Target], start: int, room: int, over_tcp: bo
     records_bytes = sum([len(each.record) for each in targets])
     addresses_bytes = sum([_POINTER_BYTES + len(record) for each in targets for record in each.addresses])
     if records_bytes + addresses_bytes <= min(room, _POINTER_REACH - start):
-        first = randrange(len(targets))  # only if nothing is left out, because that must be the same each time
-        targets = [*targets[first:], *targets[:first]]
+        return _with_all_targets(targets, start)
     sections = _Sections(is_truncated=records_bytes > room)
     compress = sections.is_truncated and not over_tcp
     names = _Names()
@@ -200,7 +200,6 @@ def _with_targets(targets: Sequence[Target], start: int, room: int, over_tcp: bo
         names.add(target.name, position + _TARGET_AT)
         sections.answers.append(record)
         position += len(record)
-    # A host's address is repeated for each of its ports, because HAProxy uses each record for one server only.
     for target in targets[: len(sections.answers)]:
         name = names.shortest(target.name)
         records = [name + each for each in target.addresses]
@@ -208,6 +207,18 @@ def _with_targets(targets: Sequence[Target], start: int, room: int, over_tcp: bo
         if position > end:
             break
         sections.additional += records
+    return sections
+
+
+def _with_all_targets(targets: Sequence[Target], start: int) -> _Sections:
+    """The usual case. Since nothing is left out, the records can begin with a random one."""
+    first = randrange(len(targets))
+    sections, position = _Sections(), start
+    for target in [*targets[first:], *targets[:first]]:
+        sections.answers.append(target.record)
+        for address in target.addresses:
+            sections.additional.append(pointer(position + _TARGET_AT) + address)
+        position += len(target.record)
     return sections
 
 
