@@ -241,6 +241,16 @@ class SizeTests(DNSCase):
         self.remove(gone)
         self.assertEqual(set(before) - set(self.addresses(DB)), {gone.host})
 
+    def test_some_with_addresses(self) -> None:
+        """If only the SRV records fit, their order changes, but not which of them have their addresses."""
+        self.add_many(20)
+        responses = [self.ask(DB, dns.SRV, size=1232) for _ in range(20)]
+        self.assertEqual({(each.trunc, len(each.answers)) for each in responses}, {(0, 20)})
+        self.assertGreater(len({shown(each.answers[0]) for each in responses}), 1)
+        (found,) = {tuple((str(each.name), shown(each)) for each in one.additional[:-1]) for one in responses}
+        self.assertIn(len(found), range(5, 20))
+        self.assertEqual(dict(found), {f"{address.replace('.', '-')}.{DB}": address for _, address in found})
+
     def test_addresses_for_haproxy(self) -> None:
         """HAProxy would discard truncated addresses. A resolver that offers as little is still told to use TCP."""
         self.add_many(40)

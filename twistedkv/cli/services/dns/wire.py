@@ -184,9 +184,8 @@ def _with_targets(targets: Sequence[Target], start: int, room: int, over_tcp: bo
     TCP. HAProxy does not: it uses what the truncated response has, and accepts compression.
     """
     records_bytes = sum([len(each.record) for each in targets])
-    addresses_bytes = sum([_POINTER_BYTES + len(record) for each in targets for record in each.addresses])
-    if records_bytes + addresses_bytes <= min(room, _POINTER_REACH - start):
-        return _with_all_targets(targets, start)
+    if records_bytes <= min(room, _POINTER_REACH - start):
+        return _with_all_targets(targets, start, room - records_bytes)
     sections = _Sections(is_truncated=records_bytes > room)
     compress = sections.is_truncated and not over_tcp
     names = _Names()
@@ -210,14 +209,21 @@ def _with_targets(targets: Sequence[Target], start: int, room: int, over_tcp: bo
     return sections
 
 
-def _with_all_targets(targets: Sequence[Target], start: int) -> _Sections:
-    """The usual case. Since nothing is left out, the records can begin with a random one."""
+def _with_all_targets(targets: Sequence[Target], start: int, additional_room: int) -> _Sections:
+    """The usual case. The records begin with a random one, but the same ones have their addresses each time."""
     first = randrange(len(targets))
-    sections, position = _Sections(), start
-    for target in [*targets[first:], *targets[:first]]:
-        sections.answers.append(target.record)
+    records = [each.record for each in targets]
+    sections = _Sections(records[first:] + records[:first])
+    position = start + sum(map(len, records[first:]))
+    for number, target in enumerate(targets):
+        if number == first:
+            position = start
+        name = pointer(position + _TARGET_AT)
+        additional_room -= sum(map(len, target.addresses)) + len(name) * len(target.addresses)
+        if additional_room < 0:
+            break
         for address in target.addresses:
-            sections.additional.append(pointer(position + _TARGET_AT) + address)
+            sections.additional.append(name + address)
         position += len(target.record)
     return sections
 
