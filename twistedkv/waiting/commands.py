@@ -1,17 +1,54 @@
-"""Runs a command that may hang."""
+"""Runs a command that may hang, and records which child processes are waited for."""
 
 from __future__ import annotations
 
 import os
 import signal
 import subprocess
-from collections.abc import Sequence
-from contextlib import suppress
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
 from threading import Event
 from time import monotonic
-from typing import Final
+from typing import Any, Final
 
 _CHECK_S: Final = 0.1  # an interruption is noticed after this time at the latest
+
+
+class AwaitedChildren:
+    """The child processes whose status somebody waits for. Whatever reaps orphans must leave them alone.
+
+    Any thread may use it. It has no lock, because a start can block for long, and each step is atomic.
+    """
+
+    def __init__(self) -> None:
+        self._pids: set[int] = set()
+        self._starts: set[object] = set()
+
+    def start(self, arguments: Sequence[str], **options: Any) -> subprocess.Popen[bytes]:
+        """Start a child with the options of ``Popen``. Call :meth:`forget` after waiting for it."""
+        start = object()
+        self._starts.add(start)
+        try:
+            process = subprocess.Popen(arguments, **options)
+            self._pids.add(process.pid)
+        finally:
+            self._starts.remove(start)
+        return process
+
+    def forget(self, process: subprocess.Popen[bytes]) -> None:
+        """Note that the child's status has been taken."""
+        self._pids.discard(process.pid)
+
+    def includes(self, pid: int) -> bool:
+        """Whether this is a child that is waited for."""
+        return pid in self._pids
+
+    def may_include(self, pid: int) -> bool:
+        """Like :meth:`includes`, but also true during a start, because a child can end before its ID is known."""
+        return bool(self._starts) or pid in self._pids
+
+
+AWAITED: Final = AwaitedChildren()  # one for the process, like its children
 
 
 def run_command(
@@ -29,7 +66,7 @@ def run_command(
         OSError: it cannot be started.
     """
     end_s = monotonic() + timeout_s
-    with subprocess.Popen(
+    with _awaited(
         arguments,
         stdin=subprocess.DEVNULL,
         stdout=subprocess.PIPE if keeps_output else subprocess.DEVNULL,
@@ -43,3 +80,13 @@ def run_command(
         with suppress(ProcessLookupError):
             os.killpg(process.pid, signal.SIGKILL)
     raise subprocess.TimeoutExpired("the command", timeout_s)  # the arguments may be secret
+
+
+@contextmanager
+def _awaited(arguments: Sequence[str], **options: Any) -> Iterator[subprocess.Popen[bytes]]:
+    process = AWAITED.start(arguments, **options)
+    try:
+        with process:
+            yield process
+    finally:
+        AWAITED.forget(process)

@@ -13,7 +13,7 @@ from twisted.internet.defer import CancelledError, Deferred
 from twistedkv.cli.command import Command
 from twistedkv.cli.failures import CommandError, Status
 from twistedkv.cli.output import show_response
-from twistedkv.cli.programs import KILL_AFTER_S, run_program
+from twistedkv.cli.programs import KILL_AFTER_S, Program, SignalInbox
 from twistedkv.cli.session import run_connected
 from twistedkv.client import methods
 from twistedkv.client.concurrency.contender import Contender, until_deleted
@@ -47,6 +47,9 @@ def lock(arguments: tuple[str, ...], ttl_s: int, no_wait: bool, stop_if_lost: bo
     exits with PROGRAM's status. PROGRAM gets the environment variables ETCD_LOCK_KEY and ETCD_LOCK_REV, which increases
     with each owner of the lock. Write "--" before a program with options.
 
+    Signals are passed on to PROGRAM. The lock is held until the processes that PROGRAM has started have ended, too,
+    except for daemons. If tkv is killed, PROGRAM is stopped.
+
     The lock is lost if it cannot be renewed for --ttl seconds, or if its key is deleted. Another client can then
     acquire the lock. The exit status is 76 in that case, unless PROGRAM keeps running and then fails with its own
     status.
@@ -65,7 +68,7 @@ def lock(arguments: tuple[str, ...], ttl_s: int, no_wait: bool, stop_if_lost: bo
             if not lease.is_alive:  # in an outage while we waited; the key is about to expire
                 raise LockLostError
             if program:
-                return await _run_with_lock(channel, lease, ours, program, stop_if_lost)
+                return await _run_with_lock(channel, lease, ours, program, stop_if_lost, ttl_s)
             if not await _hold_key(channel, lease, ours):
                 raise CommandError("session expired")
             return Status.OK
@@ -115,7 +118,9 @@ async def _enter_if_free(channel: Channel, lease: Lease, ours: Lock) -> bool:
     return (await channel.unary(methods.TXN, pb.TxnRequest(compare=[is_free], success=[enter]))).succeeded
 
 
-async def _run_with_lock(channel: Channel, lease: Lease, held: Lock, program: Sequence[str], stops: bool) -> int:
+async def _run_with_lock(
+    channel: Channel, lease: Lease, held: Lock, program: Sequence[str], stops: bool, ttl_s: int
+) -> int:
     """Run a program while holding the lock, and return the exit status.
 
     Args:
@@ -132,8 +137,13 @@ async def _run_with_lock(channel: Channel, lease: Lease, held: Lock, program: Se
     watching = Deferred.fromCoroutine(_until_lost(channel, lease, held))
     watching.addCallbacks(warn, lambda failure: failure.trap(CancelledError))
     environment = {"ETCD_LOCK_KEY": os.fsdecode(held.key), "ETCD_LOCK_REV": str(held.header.revision)}
+    abandoned_s = min(KILL_AFTER_S, ttl_s / 3)  # a lease that is renewed in time has two thirds of its TTL left
     try:
-        status = await run_program(channel.reactor, program, environment, lost if stops else None)
+        with SignalInbox(channel.reactor) as signals:
+            running = Program(channel.reactor, program, environment, waits_for_background=True, abandoned_s=abandoned_s)
+            if stops:
+                lost.addCallback(lambda _: Deferred.fromCoroutine(running.stop(0)))
+            status = await signals.until_ended(running)
     finally:
         watching.cancel()
     if not lost.called:

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import math
 import os
-from collections.abc import Callable, Iterable, Sequence
-from typing import Any, Final, NamedTuple
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from typing import Any, Final, NamedTuple, TypeVar
 
 import click
-from twisted.internet.defer import Deferred, DeferredQueue
+from twisted.internet.defer import CancelledError, Deferred, DeferredQueue
 from twisted.internet.interfaces import IReadDescriptor
 from twisted.internet.main import CONNECTION_DONE
 from twisted.python.failure import Failure
@@ -18,7 +19,7 @@ from twistedkv.cli.command import Command, arguments_after_dashes, settings
 from twistedkv.cli.completion import complete_key
 from twistedkv.cli.failures import CommandError, Status, hint
 from twistedkv.cli.output import Fields, Line, Unquoted, header_fields, pair_fields, pair_lines, quoted, show
-from twistedkv.cli.programs import run_program
+from twistedkv.cli.programs import KILL_AFTER_S, Program, reaping_orphans
 from twistedkv.cli.session import run_connected
 from twistedkv.client.finding.choices import PREFIXES
 from twistedkv.client.kv.watcher import Watcher, cancel_error
@@ -30,6 +31,8 @@ from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.keys import prefix_range
 from twistedkv.pb.kv_pb2 import Event
 from twistedkv.reactor import Reactor
+
+T = TypeVar("T")
 
 _READ_BYTES: Final = 1 << 16
 
@@ -68,11 +71,21 @@ def watch(arguments: tuple[str, ...], interactive: bool, **options: Any) -> None
       tkv watch --prefix services/ -- ./reload.sh
     """
     if interactive:
-        run_connected(_watch_interactively)
+        _run_reaping(_watch_interactively)
         return
     request, program = parse_watch(arguments, **options)
-    reason = run_connected(lambda channel: follow(channel, Watcher(channel, request), program))
+    reason = _run_reaping(lambda channel: follow(channel, Watcher(channel, request), program))
     raise CommandError("watch is canceled by the server", Status.INTERRUPTED, hint(reason, settings()))
+
+
+def _run_reaping(work: Callable[[Channel], Awaitable[T]]) -> T:
+    """Like ``run_connected``, and reaps what the programs leave behind."""
+
+    async def reap_and_work(channel: Channel) -> T:
+        with reaping_orphans(channel.reactor):
+            return await work(channel)
+
+    return run_connected(reap_and_work)
 
 
 def parse_watch(
@@ -243,7 +256,12 @@ async def _run_for_event(reactor: Reactor, program: Sequence[str], revision: int
         "ETCD_WATCH_KEY": quoted(event.kv.key),
         "ETCD_WATCH_VALUE": quoted(event.kv.value),
     }
-    status = await run_program(reactor, program, environment)
+    running = Program(reactor, program, environment, abandoned_s=KILL_AFTER_S)
+    try:
+        status = await running.when_ended()
+    except CancelledError:
+        await running.stop(math.inf)
+        raise
     if status:
         raise CommandError(f"command {' '.join(program)} failed with status {status}")
 

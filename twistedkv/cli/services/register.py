@@ -75,6 +75,7 @@ async def register(
             if running and running.status is None:
                 asked_again = Deferred.fromCoroutine(signals.until_stop(running))
                 await first_of(deferLater(channel.reactor, drain), running.when_ended(), asked_again)
+            if running:
                 await signals.stop(running, stop_timeout_s)
     raise click.exceptions.Exit(running.status or 0 if running else 0)
 

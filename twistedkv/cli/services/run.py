@@ -16,7 +16,7 @@ from twisted.internet.task import deferLater
 
 from twistedkv.cli.command import Command
 from twistedkv.cli.failures import CommandError, Status
-from twistedkv.cli.programs import STOP_SIGNALS, Program, SignalInbox, find_program
+from twistedkv.cli.programs import STOP_SIGNALS, Program, SignalInbox, find_program, run_program
 from twistedkv.cli.services.following import (
     Attempts,
     Reading,
@@ -120,7 +120,7 @@ async def _supervise(
     """Run the program until it ends by itself or by a signal from outside, and return its status."""
     log_to_terminal()
     reactor, variables = source.channel.reactor, await source.first()
-    with SignalInbox(reactor) as signals:
+    with SignalInbox(reactor, timeout_s) as signals:
         program = Program(reactor, arguments, variables)
         try:
             while program.status is None:
@@ -135,8 +135,7 @@ async def _supervise(
                 elif await _stop_for_restart(reactor, program, signals, timeout_s):
                     program = Program(reactor, arguments, variables)
         finally:
-            if program.status is None:
-                await signals.stop(program, timeout_s)
+            await signals.stop(program, timeout_s)
     return program.status or 0
 
 
@@ -193,6 +192,12 @@ def run(
     if on_change is not None:
         status = run_connected(lambda kv: _supervise(source(kv), program, on_change, settle_s, stop_timeout_s))
         raise click.exceptions.Exit(status)
+    if os.getpid() == 1:  # the program would have to reap orphans, and would ignore signals that it does not handle
+
+        async def run_as_init(kv: Channel) -> int:
+            return await run_program(kv.reactor, program, await source(kv).first(), stop_timeout_s)
+
+        raise click.exceptions.Exit(run_connected(run_as_init))
     variables = run_connected(lambda kv: source(kv).first())
     for ignored in (signal.SIGPIPE, signal.SIGXFSZ):  # by Python, which the program would inherit
         signal.signal(ignored, signal.SIG_DFL)

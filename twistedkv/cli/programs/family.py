@@ -1,0 +1,219 @@
+"""Finds and signals the processes that belong to a program.
+
+After tkv was killed, the guard in ``companions.py`` runs this file as a script. So it imports only the standard
+library.
+"""
+
+from __future__ import annotations
+
+import os
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Collection, Iterable
+from contextlib import suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final
+
+WITNESS_NAME: Final = "signal-witness"  # without "tkv", so that pkill -f tkv does not signal it
+
+_POLL_S: Final = 0.05
+# The positions in /proc/PID/stat after the command's name. Source: proc_pid_stat(5).
+_STATE, _PARENT, _GROUP, _THREADS, _STARTED, _IGNORED = 0, 1, 2, 17, 19, 30
+
+
+@dataclass(frozen=True, slots=True)
+class Process:
+    """A running process. Its start tells it from a later one with the same ID; without /proc, the start is 0."""
+
+    pid: int
+    started_ticks: int = 0
+    parent: int = field(default=0, compare=False)
+    group: int = field(default=0, compare=False)
+    ignored_mask: int = field(default=0, compare=False)
+
+    def ignores(self, number: int) -> bool:
+        """Whether it is known to ignore a signal, as a script's background commands ignore SIGINT."""
+        return bool(self.ignored_mask >> (number - 1) & 1)
+
+    def is_daemon(self) -> bool:
+        """Whether it has left our session."""
+        with suppress(OSError):
+            return os.getsid(self.pid) != os.getsid(0)
+        return False
+
+    def send(self, number: int) -> None:
+        """Send a signal, unless the process has ended or is another user's."""
+        with suppress(ProcessLookupError, PermissionError):
+            os.kill(self.pid, number)
+
+
+class Family:
+    """A program, its process group, its descendants, and the orphans that we have adopted since its start.
+
+    Args:
+        has_group: whether the program leads a process group. Otherwise it is in ours.
+        is_awaited: whether this process has started a child itself, so that the child is not an orphan.
+
+    Attributes:
+        members: those that were running at the last :meth:`refresh`.
+    """
+
+    def __init__(self, main: Process, has_group: bool, is_awaited: Callable[[int], bool]) -> None:
+        self.main = main
+        self.members = {main}
+        self._has_group = has_group
+        self._is_awaited = is_awaited
+
+    def refresh(self) -> None:
+        """Look which members are running."""
+        self.members = self._find() or self._find()  # one look misses the child of a process that forks and ends
+
+    def roots(self) -> set[Process]:
+        """The members whose parent is not a member."""
+        pids = {each.pid for each in self.members}
+        return {each for each in self.members if each.parent not in pids}
+
+    def group_of(self, root: Process) -> set[Process]:
+        """A member and its descendants in the same process group, except those that another tkv supervises.
+
+        Under a terminal, an inner tkv shares its group with its program, and has to drain before that is stopped.
+        """
+        found, parents = set(), [root]
+        while parents:
+            parent = parents.pop()
+            found.add(parent)
+            children = [each for each in self.members if each.parent == parent.pid and each.group == root.group]
+            if not any(_is_witness(each.pid) for each in children):
+                parents += children
+        return found
+
+    def signal_group(self, number: int) -> set[Process]:
+        """Send a signal to the program's process group, or to its part of ours. Returns the receivers."""
+        self.refresh()
+        if not self._has_group:
+            roots = [each for each in self.roots() if each == self.main or each.group == os.getpgrp()]
+            return send({each for root in roots for each in self.group_of(root)}, number)
+        if self.in_group(self.main.pid):  # the number of an empty group can be reused
+            with suppress(ProcessLookupError, PermissionError):
+                os.killpg(self.main.pid, number)
+        self.refresh()  # a process that was forked meanwhile has the signal, too
+        return self.in_group(self.main.pid)
+
+    def in_group(self, group: int) -> set[Process]:
+        """The members in a process group."""
+        return {each for each in self.members if each.group == group}
+
+    def _find(self) -> set[Process]:
+        running = running_processes()
+        if not running:
+            return self._guess()
+        found = {each for each in running if self._belongs(each)}
+        newest = found
+        while newest:
+            parents = {each.pid for each in newest}
+            newest = {each for each in running if each.parent in parents} - found
+            found = found | newest
+        return found
+
+    def _belongs(self, process: Process) -> bool:
+        if process in self.members or (self._has_group and process.group == self.main.pid):
+            return True
+        is_younger = process.started_ticks >= self.main.started_ticks > 0
+        return is_younger and process.parent == os.getpid() and not self._is_awaited(process.pid)
+
+    def _guess(self) -> set[Process]:
+        """Without a list of processes, one member stands for the whole group: kill(2) takes a negative ID for it."""
+        pid = -self.main.pid if self._has_group else self.main.pid
+        try:
+            os.kill(pid, 0)
+        except (ProcessLookupError, PermissionError):
+            return set()
+        return {Process(pid, group=self.main.pid)}
+
+
+def send(processes: Collection[Process], number: int) -> set[Process]:
+    """Send a signal to processes, and return them. Parents are first, so that a script starts no further command."""
+    for process in sorted(processes, key=lambda each: (each.started_ticks, each.pid)):
+        process.send(number)
+    return set(processes)
+
+
+def child_process(pid: int) -> Process:
+    """Describe a child that has not been waited for yet."""
+    with suppress(OSError):
+        if _has_proc():
+            return Process(pid, int(_stat(pid)[_STARTED]))
+    return Process(pid)
+
+
+def running_processes() -> list[Process]:
+    """All processes but zombies. The list is empty if the system does not show them."""
+    if sys.platform != "linux":
+        return list(listed_by_ps())
+    return list(_listed_in_proc()) if _has_proc() else []
+
+
+def listed_by_ps() -> Iterable[Process]:
+    """The running processes, for systems without /proc."""
+    command = ["/bin/ps", "-A", "-o", "pid=", "-o", "ppid=", "-o", "pgid=", "-o", "stat="]
+    for line in _output_of(command).splitlines():
+        pid, parent, group, state = line.split()
+        if not state.startswith(b"Z"):
+            yield Process(int(pid), parent=int(parent), group=int(group))
+
+
+def _listed_in_proc() -> Iterable[Process]:
+    for pid in map(int, filter(str.isdigit, os.listdir("/proc"))):
+        with suppress(OSError, IndexError):  # it has just ended
+            stat = _stat(pid)
+            if stat[_STATE] != b"Z" or int(stat[_THREADS]) > 1:  # the first thread can end before the others
+                yield Process(pid, int(stat[_STARTED]), int(stat[_PARENT]), int(stat[_GROUP]), int(stat[_IGNORED]))
+
+
+def _has_proc() -> bool:
+    """Whether /proc is mounted for our PID namespace. The IDs of another namespace mean other processes here."""
+    with suppress(OSError):
+        return os.readlink("/proc/self") == str(os.getpid())
+    return False
+
+
+def _stat(pid: int) -> list[bytes]:
+    return Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()
+
+
+def _is_witness(pid: int) -> bool:
+    name = WITNESS_NAME.encode()
+    if sys.platform != "linux":
+        return _output_of(["/bin/ps", "-o", "command=", "-p", str(pid)]).startswith(name)
+    with suppress(OSError):
+        return Path(f"/proc/{pid}/cmdline").read_bytes().startswith(name)
+    return False
+
+
+def _output_of(command: list[str]) -> bytes:
+    with suppress(OSError):
+        return subprocess.run(command, capture_output=True, check=False, start_new_session=True).stdout
+    return b""
+
+
+def _stop_abandoned(family: Family, timeout_s: float) -> None:
+    """Send SIGTERM to all members, and SIGKILL after ``timeout_s``."""
+    kill_s = time.monotonic() + timeout_s
+    family.refresh()
+    if timeout_s:
+        send(family.members, signal.SIGTERM)
+        send(family.members, signal.SIGCONT)
+    while family.members and time.monotonic() < kill_s:
+        time.sleep(_POLL_S)  # noqa: TID251 - this script has no reactor
+        family.refresh()
+    send(family.members, signal.SIGKILL)
+    family.signal_group(signal.SIGKILL)  # for those that were forked meanwhile
+
+
+if __name__ == "__main__":
+    _timeout_s, _pid, _started_ticks, _has_group = sys.argv[1:]
+    _main = Process(int(_pid), int(_started_ticks))
+    _stop_abandoned(Family(_main, _has_group == "True", lambda _: True), float(_timeout_s))
