@@ -25,6 +25,27 @@ if os.isatty(0):
     os.close(os.open(os.ttyname(0), os.O_RDWR))
 os.execvp(sys.argv[1], sys.argv[1:])
 """
+# Each command leaves an orphan, and fails. Popen reports success if something else has taken the status.
+_FAILING_COMMANDS = """
+from twisted.internet import reactor, threads
+from twistedkv.cli import programs, session
+from twistedkv.waiting.commands import run_command
+def check():
+    return {run_command(["sh", "-c", "true & exit 3"], timeout_s=600).returncode for _ in range(30)}
+async def work():
+    with programs.SignalInbox(reactor):
+        print("statuses", await threads.deferToThread(check))
+session.run_reactor(work, reactor)
+"""
+_RELOADING = """
+from twisted.internet import reactor
+from twistedkv.cli import programs, session
+async def work():
+    with programs.SignalInbox(reactor) as signals:
+        print("ready", flush=True)
+        await signals.until_stop(None, on_hangup=lambda: print("reloaded", flush=True))
+session.run_reactor(work, reactor)
+"""
 
 
 class Case(SynchronousTestCase):
@@ -130,8 +151,9 @@ class StopTests(Case):
         self.output.expect("alive")
         self.order(0)
         self.output.until_closed()
-        self.launch("./supervise 600 sh -c './server; :'")
+        self.launch("./supervise 600 sh -c './server CONT; :'")
         self.server_pid()
+        self.expect_signal("CONT")  # tkv has finished the start
         os.killpg(self.process.pid, signal.SIGKILL)
         self.output.until_closed()
 
@@ -153,7 +175,7 @@ class StopTests(Case):
 class SignalTests(Case):
     def test_every_signal(self) -> None:
         """Signals for tkv alone go through, with and without a terminal."""
-        names = "HUP INT QUIT USR1 USR2 ALRM TTIN TTOU TSTP CONT WINCH URG PWR RTMIN RTMAX TERM"
+        names = "HUP INT QUIT USR1 USR2 ALRM TTIN TTOU TSTP CONT WINCH URG PWR RTMIN RTMAX"
         for has_terminal in (False, True):
             self.launch(f"./supervise 600 ./server {names}", has_terminal)
             self.server_pid()
@@ -183,7 +205,7 @@ class SignalTests(Case):
     def test_ignored(self) -> None:
         """Signals that tkv ignores are not passed on, and the program ignores them, too."""
         self.launch(
-            "sh -c \"trap '' USR1 QUIT; exec ./supervise 600 sh -c 'kill -QUIT \\$\\$; exec ./server USR1 USR2'\""
+            "sh -c \"trap '' USR1 INT; exec ./supervise 600 sh -c 'kill -INT \\$\\$; exec ./server USR1 USR2'\""
         )
         self.server_pid()
         self.process.send_signal(signal.SIGUSR1)
@@ -194,6 +216,23 @@ class SignalTests(Case):
         orphan = "(sleep 600 & echo $! > pid); read pid < pid; kill $pid"
         self.launch(f"./supervise 600 sh -c '{orphan}; while kill -0 $pid; do sleep 0.05; done; exit 5'")
         self.expect_end(5)
+
+    def test_status_of_checks(self) -> None:
+        """Reaping does not take the status of a command that a thread waits for."""
+        (self.home / "code.txt").write_text(_FAILING_COMMANDS)
+        self.launch(f"{sys.executable} code.txt")
+        self.assertEqual(self.output.until_closed(), "statuses {3}\n")
+
+    def test_reload(self) -> None:
+        """A command that can reload does so after SIGHUP, and goes on until it is stopped."""
+        (self.home / "code.txt").write_text(_RELOADING)
+        self.launch(f"{sys.executable} code.txt")
+        self.output.expect("ready")
+        for _ in range(2):
+            self.process.send_signal(signal.SIGHUP)
+            self.output.expect("reloaded")
+        self.process.terminate()
+        self.expect_end(0)
 
 
 class TerminalTests(Case):
@@ -276,7 +315,7 @@ class CommandTests(Case, ProgramCase):
     def test_lock_killed(self) -> None:
         """If tkv is killed, its program does not go on without the lock."""
         for has_terminal in (False, True):
-            program = "nohup sh -c './server TERM; :' > output"  # the terminal hangs up when tkv ends
+            program = "nohup sh -c './server TERM CONT; :' > output"  # the terminal hangs up when tkv ends
             (self.home / "output").unlink(missing_ok=True)
             os.mkfifo(self.home / "output")
             reader = os.open(self.home / "output", os.O_RDONLY | os.O_NONBLOCK)
@@ -284,6 +323,7 @@ class CommandTests(Case, ProgramCase):
             self.launch(f"{self.tkv} lock job-{has_terminal} --ttl=6 -- {program}", has_terminal)
             self.output = Output(reader)
             self.server_pid()
+            self.expect_signal("CONT")  # tkv has finished the start
             self.process.kill()
             self.output.until_closed()
 

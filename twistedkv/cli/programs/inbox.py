@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import math
 import signal
-import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass
@@ -24,7 +23,6 @@ from twistedkv.waiting.deferreds import first_of
 _SUSPENDING: Final = frozenset({signal.SIGTSTP, signal.SIGTTIN, signal.SIGTTOU})
 # These do not end a process by default. Only BSD and macOS have SIGINFO.
 _HARMLESS: Final = _SUSPENDING | {signal.SIGCONT, signal.SIGWINCH, signal.SIGURG, getattr(signal, "SIGINFO", 0)}
-_WITNESSED_S: Final = 1  # how long after the witness has named a signal our handler may run for it
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,7 +58,7 @@ class SignalInbox:
         self._program: Program | None = None
         self._unsorted: list[int] = []  # signals of which we do not know yet whether the program has them, too
         self._is_sorting = False
-        self._witnessed_s: dict[int, float] = {}  # when we learned of signals to the group that we have yet to handle
+        self._witnessed: set[int] = set()  # signals to the whole group for which our handler has yet to run
         self._stop_signal: int = signal.SIGTERM
         self._fatal_signal: int | None = None
         self._had_terminal = False
@@ -143,12 +141,16 @@ class SignalInbox:
             program.signal(arrival.number)
 
     def _arrived(self, number: int, _: object) -> None:
-        """The signal handler, which another signal can interrupt.
-
-        It cannot leave the sorting to the reactor: after SIGTTOU, that repeats its write until we suspend ourselves.
-        """
+        """The signal handler, which another signal can interrupt."""
         self.received.add(number)
         self._unsorted.append(number)
+        is_attending = self._program is not None and self._program.status is None
+        if is_attending or number in _SUSPENDING:  # after SIGTTOU, the reactor repeats its write until we suspend
+            self._sort_all()
+        else:  # a program may be starting right now
+            self._reactor.callFromThread(self._sort_all)
+
+    def _sort_all(self) -> None:
         while self._unsorted and not self._is_sorting:
             self._is_sorting = True
             try:
@@ -157,19 +159,20 @@ class SignalInbox:
                 self._is_sorting = False
 
     def _sort(self) -> None:
+        """Find out which signals the program has received, too, and queue them all."""
         numbers: list[int] = []
-        oldest_s = time.monotonic() - _WITNESSED_S
         while self._unsorted:  # the answer can include signals that arrive while we ask
             arrived, self._unsorted = self._unsorted, []
             numbers += arrived
             if self._program is not None:
-                self._witnessed_s |= dict.fromkeys(self._program.group_signals(), time.monotonic())
-        delivered = {number for number in set(numbers) if self._witnessed_s.pop(number, -math.inf) >= oldest_s}
-        suspending = _SUSPENDING & delivered
+                self._witnessed |= self._program.group_signals()
+        delivered = self._witnessed.intersection(numbers)
+        self._witnessed -= delivered
         for number in numbers:
             self._reactor.callFromThread(self._queue.put, _Arrival(number, number in delivered))
-        if suspending:
-            suspend(min(suspending))  # the shell waits for us, and not for the program
+        self._reactor.callFromThread(self._witnessed.clear)  # by then, the handler has run for all that have arrived
+        if delivered & _SUSPENDING:
+            suspend(min(delivered & _SUSPENDING))  # the shell waits for us, and not for the program
 
 
 async def run_program(

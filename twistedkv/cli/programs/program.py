@@ -13,8 +13,8 @@ import os
 import shutil
 import signal
 import subprocess
-from collections.abc import Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from threading import Thread
 from typing import Final
@@ -36,7 +36,11 @@ STOP_SIGNALS: Final = (signal.SIGTERM, signal.SIGINT, signal.SIGQUIT)
 
 # Other signals are for the main process: SIGTTIN gives gunicorn another worker, but would suspend the workers.
 _FOR_THE_GROUP: Final = (*STOP_SIGNALS, signal.SIGTSTP, signal.SIGCONT)
-_FROM_TERMINAL: Final = (signal.SIGINT, signal.SIGQUIT, signal.SIGWINCH, signal.SIGTSTP)
+# What a terminal sends to whole process groups.
+_TO_THE_FOREGROUND: Final = (signal.SIGINT, signal.SIGQUIT, signal.SIGWINCH, signal.SIGTSTP)
+_TO_THE_BACKGROUND: Final = (signal.SIGTTIN, signal.SIGTTOU)
+# A script's background commands ignore SIGINT. This is read before run_reactor() installs its handler in any case.
+_INHERITS_IGNORED_SIGINT: Final = signal.getsignal(signal.SIGINT) is signal.SIG_IGN
 _FIRST_POLL_S: Final = 0.01
 _MAX_POLL_S: Final = 0.5
 _NOT_EXECUTABLE_STATUS: Final = 126  # as in a shell
@@ -130,7 +134,7 @@ class Program:
         witnessed = self._companions.group_signals()
         if witnessed is not None:
             return witnessed
-        return set(_FROM_TERMINAL) if foreground_group() == os.getpgrp() else set()
+        return set(_TO_THE_FOREGROUND if foreground_group() == os.getpgrp() else _TO_THE_BACKGROUND)  # a good guess
 
     def signal(self, number: int) -> None:
         """Send a signal to the main process, or to those that it has left behind. Some signals go to the group."""
@@ -185,7 +189,8 @@ class Program:
             "stderr": 2,
         }  # named, because Python may have opened them as not inheritable
         try:
-            return AWAITED.start(arguments, executable=path, env=variables, process_group=group, **streams)
+            with _inherited_sigint():
+                return AWAITED.start(arguments, executable=path, env=variables, process_group=group, **streams)
         except OSError as error:
             self._companions.close()
             status = _NOT_FOUND_STATUS if error.errno == errno.ENOENT else _NOT_EXECUTABLE_STATUS
@@ -272,6 +277,19 @@ class Program:
             take_back_terminal()
         self.status = status
         self._waiting.fire(status)
+
+
+@contextmanager
+def _inherited_sigint() -> Iterator[None]:
+    """Let a program that starts in the block ignore SIGINT, if tkv was started that way."""
+    if not _INHERITS_IGNORED_SIGINT:
+        yield
+        return
+    handler = signal.signal(signal.SIGINT, signal.SIG_IGN)
+    try:
+        yield
+    finally:
+        signal.signal(signal.SIGINT, handler)
 
 
 def _listed(processes: set[Process]) -> str:
