@@ -312,6 +312,17 @@ class CommandTests(Case, ProgramCase):
         self.expect_end(3)
         self.assertEqual(self.kv.count("job/"), 0)
 
+    def test_lock_stopped(self) -> None:
+        """After SIGTERM, a lock is held until the command behind a script has ended."""
+        self.launch(f"{self.tkv} lock job -- sh -c './server TERM; :'")
+        self.server_pid()
+        for _ in range(2):
+            self.expect_signal("TERM")
+            self.assertEqual(self.kv.count("job/"), 1)
+        self.order(0)
+        self.expect_end(-signal.SIGTERM)
+        self.assertEqual(self.kv.count("job/"), 0)
+
     def test_lock_killed(self) -> None:
         """If tkv is killed, its program does not go on without the lock."""
         for has_terminal in (False, True):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import signal
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final
@@ -11,7 +12,7 @@ import click
 from twisted.internet.defer import CancelledError, Deferred
 
 from twistedkv.cli.command import Command
-from twistedkv.cli.failures import CommandError, Status
+from twistedkv.cli.failures import CommandError, SignalError, Status
 from twistedkv.cli.output import show_response
 from twistedkv.cli.programs import KILL_AFTER_S, Program, SignalInbox
 from twistedkv.cli.session import run_connected
@@ -146,6 +147,8 @@ async def _run_with_lock(
             status = await signals.until_ended(running)
     finally:
         watching.cancel()
+    if running.ended_by == signal.SIGTERM and signal.SIGTERM in signals.received:
+        raise SignalError(signal.SIGTERM)  # systemd takes the status 143 for a failure, but not the signal
     if not lost.called:
         if lease.is_alive:
             return status
