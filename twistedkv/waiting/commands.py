@@ -15,13 +15,19 @@ _CHECK_S: Final = 0.1  # an interruption is noticed after this time at the lates
 
 
 def run_command(
-    arguments: Sequence[str], *, timeout_s: float, interrupted: Event | None = None, keeps_output: bool = False
+    arguments: Sequence[str],
+    *,
+    timeout_s: float,
+    interrupted: Event | None = None,
+    keeps_output: bool = False,
+    output_to: int = subprocess.DEVNULL,
 ) -> subprocess.CompletedProcess[bytes]:
     """Run a command without input and without a terminal, and block until it has ended.
 
     Args:
         interrupted: another thread may set it to end the command.
         keeps_output: return its standard output. That also waits for the programs that it has passed the output to.
+        output_to: a descriptor for its errors, and for its standard output unless that is kept.
 
     Raises:
         subprocess.TimeoutExpired: the time was over or ``interrupted`` was set. The command and the programs that it
@@ -32,8 +38,8 @@ def run_command(
     with subprocess.Popen(
         arguments,
         stdin=subprocess.DEVNULL,
-        stdout=subprocess.PIPE if keeps_output else subprocess.DEVNULL,
-        stderr=subprocess.DEVNULL,
+        stdout=subprocess.PIPE if keeps_output else output_to,
+        stderr=output_to,
         start_new_session=True,
     ) as process:
         while monotonic() < end_s and not (interrupted is not None and interrupted.is_set()):

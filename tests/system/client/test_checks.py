@@ -66,8 +66,7 @@ class KindTests(ServerCase):
         """A closed port fails even if the system happens to choose it as the source, which connects it to itself."""
         with socket.socket() as port:
             port.bind(("127.0.0.1", 0))
-            port.connect(port.getsockname())
-            self.patch(socket, "create_connection", lambda *_: port)
+            self.patch(socket, "socket", lambda *_: port)
             self.assertRaises(ConnectionRefusedError, Check(f"tcp://127.0.0.1:{port.getsockname()[1]}").run)
 
     def test_command(self) -> None:

@@ -1,0 +1,114 @@
+"""What to check, as a program or a user describes it."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Mapping
+from dataclasses import KW_ONLY, dataclass, field
+from datetime import timedelta
+from typing import Final
+
+from twistedkv.client.concurrency.checks.command import CommandProbe
+from twistedkv.client.concurrency.checks.grpc import GrpcProbe
+from twistedkv.client.concurrency.checks.http import HttpProbe
+from twistedkv.client.concurrency.checks.names import look_up
+from twistedkv.client.concurrency.checks.network import NetworkProbe
+from twistedkv.client.concurrency.checks.steps import run_blocking
+from twistedkv.client.concurrency.checks.targets import Target, is_url, parse_target
+
+_PROBES: Final = {"tcp": NetworkProbe, "http": HttpProbe, "grpc": GrpcProbe}
+
+
+@dataclass(frozen=True, init=False)
+class Check:
+    """How to find out whether a program works.
+
+    Args:
+        target: an ``http://`` or ``https://`` URL that answers a GET with 2xx or 3xx, a ``tcp://host:port`` that takes
+            a connection, a ``grpc://host:port/service`` or ``grpcs://…`` whose health service answers SERVING, a shell
+            command that exits with 0, or a function that returns None or something true. A function runs in a thread
+            unless it is ``async``.
+        interval_s: between two checks. After a failure, the next check comes in half that time.
+        failures: in a row, after which the program counts as failed. One success is enough to come back.
+        verify: whether to check the certificate of an ``https://`` or ``grpcs://`` URL, or the file of its CA.
+        name: under which its result is shown; by default its :attr:`kind`.
+        headers: of an HTTP request, or the metadata of a gRPC call. ``Host`` is also the name that TLS asks for, and
+            that the certificate must have.
+
+    Raises:
+        ValueError: an argument is invalid.
+    """
+
+    target: str | Callable[[], object]
+    _: KW_ONLY
+    interval_s: float
+    timeout_s: float
+    failures: int
+    verify: bool | str | os.PathLike[str]
+    name: str
+    headers: Mapping[str, str] = field(hash=False, repr=False)
+
+    def __init__(
+        self,
+        target: str | Callable[[], object],
+        *,
+        interval_s: float | timedelta = 1.0,
+        timeout_s: float | timedelta = 1.0,
+        failures: int = 2,
+        verify: bool | str | os.PathLike[str] = True,
+        name: str = "",
+        headers: Mapping[str, str] | None = None,
+    ) -> None:
+        self._url: Target | None
+        vars(self).update(  # because it is frozen
+            target=target,
+            interval_s=_seconds(interval_s),
+            timeout_s=_seconds(timeout_s),
+            failures=failures,
+            verify=verify,
+            name=name,
+            headers=dict(headers or {}),
+            _url=None,
+        )
+        if not (self.interval_s > 0 and self.timeout_s > 0 and failures > 0):
+            raise ValueError("the interval, the timeout and the failures of a check must be above 0")
+        if isinstance(target, str) and is_url(target):
+            vars(self).update(_url=parse_target(target, self.headers, verify))
+        elif not (target.strip() if isinstance(target, str) else callable(target)):
+            raise ValueError("a check must be a URL, a command or a function")
+        elif headers:
+            raise ValueError("only HTTP and gRPC checks can have headers")
+
+    @property
+    def kind(self) -> str:
+        """``http``, ``tcp``, ``grpc``, ``command``, or the name of the function."""
+        if self._url is not None:
+            return self._url.kind
+        if isinstance(self.target, str):
+            return "command"
+        name = str(getattr(self.target, "__name__", ""))
+        return name if name.isidentifier() else "function"
+
+    def probe(self) -> NetworkProbe | CommandProbe | Callable[[], object]:
+        """A new probe, or the function."""
+        if self._url is not None:
+            return _PROBES[self._url.kind](self._url)
+        return CommandProbe(self.target) if isinstance(self.target, str) else self.target
+
+    def run(self) -> object:
+        """Check once, and return False or raise an error if that fails. Blocks."""
+        probe = self.probe()
+        if isinstance(probe, NetworkProbe):
+            run_blocking(probe.steps(look_up(probe.target.host)), self.timeout_s)
+        elif isinstance(probe, CommandProbe):
+            try:
+                run_blocking(probe.steps(), self.timeout_s)
+            finally:
+                probe.wait_until_killed()
+        else:
+            return probe()
+        return True
+
+
+def _seconds(duration: float | timedelta) -> float:
+    return duration.total_seconds() if isinstance(duration, timedelta) else duration

@@ -1,0 +1,63 @@
+"""The TLS contexts of checks."""
+
+from __future__ import annotations
+
+import os
+import ssl
+from contextlib import suppress
+from typing import Final
+from weakref import WeakValueDictionary
+
+# Loading the system's CAs takes tens of milliseconds and about a megabyte, so equal checks share a context.
+_CONTEXTS: Final[WeakValueDictionary[object, ssl.SSLContext]] = WeakValueDictionary()
+
+
+class Trust:
+    """Which certificates a check accepts. A CA file that is replaced applies from the next check.
+
+    Args:
+        verify: see :class:`Check`.
+        protocol: is offered by ALPN.
+
+    Raises:
+        ValueError: the CA file cannot be used.
+    """
+
+    def __init__(self, verify: bool | str | os.PathLike[str], protocol: str) -> None:
+        self._verifies = verify is not False  # also for an empty name, as from a variable that is not set
+        self._ca_file = os.path.abspath(verify) if verify and verify is not True else None  # noqa: PTH100
+        self._protocol = protocol
+        try:
+            self._context = self._shared_context()
+        except OSError as error:
+            raise ValueError(f"the CA file {verify} of the check cannot be used: {error}") from error
+
+    def context(self) -> ssl.SSLContext:
+        """For the next connection."""
+        if self._ca_file is not None:
+            with suppress(OSError):  # the file is being replaced
+                self._context = self._shared_context()
+        return self._context
+
+    def _shared_context(self) -> ssl.SSLContext:
+        source: object = ssl.get_default_verify_paths()
+        if self._ca_file is not None:
+            status = os.stat(self._ca_file)  # noqa: PTH116
+            source = (self._ca_file, status.st_ino, status.st_size, status.st_ctime_ns)
+        key = (self._verifies, source, self._protocol)
+        context = _CONTEXTS.get(key)
+        if context is None:
+            context = _CONTEXTS[key] = self._new_context()
+        return context
+
+    def _new_context(self) -> ssl.SSLContext:
+        if self._verifies:
+            context = ssl.create_default_context(cafile=self._ca_file)
+        else:
+            context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+            context.check_hostname = False
+            context.verify_mode = ssl.CERT_NONE
+        # Python 3.13 has changed both. Like curl, take an intermediate CA, and one without the optional extensions.
+        context.verify_flags = context.verify_flags & ~ssl.VERIFY_X509_STRICT | ssl.VERIFY_X509_PARTIAL_CHAIN
+        context.set_alpn_protocols([self._protocol])
+        return context
