@@ -71,7 +71,7 @@ class _Execution:
     """A command that a thread waits for, and the pipe with its output and its errors.
 
     Attributes:
-        result: the exit status, or why it could not be started. It is set before the pipe is readable for the last time.
+        result: the exit status, or why it could not be started. The pipe becomes readable after it is set.
     """
 
     def __init__(self, command: str) -> None:

@@ -126,7 +126,7 @@ class Health:
         if not self._has_logged_obstacle:
             self._has_logged_obstacle = True
             _log.warn(
-                "the check {name} of {what} cannot be run, and keeps its verdict: {reason}; raise this process's limits",
+                "the check {name} of {what} cannot be run, so its verdict stays: {reason}; raise the limits (ulimit)",
                 name=self.result.name,
                 what=self._what,
                 reason=reason,

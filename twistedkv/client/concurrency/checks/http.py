@@ -68,7 +68,7 @@ class Response:
         """Returns what follows the head."""
         self._head += data
         if not data and b"\n" in self._head:
-            self._head += b"\n\n"  # the end of the connection also ends the head
+            self._head = self._head.rstrip(b"\r\n") + b"\n\n"  # the end of the connection also ends the head
         while self._decoder is None:
             self._head = self._head.lstrip(b"\r\n")
             if not b"HTTP/1.".startswith(self._head[:7]):

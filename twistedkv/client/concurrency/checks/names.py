@@ -9,7 +9,7 @@ from functools import partial
 from math import inf
 from typing import Any, Final, NamedTuple
 
-from twisted.internet.defer import Deferred, DeferredSemaphore
+from twisted.internet.defer import DeferredSemaphore
 from twisted.python.failure import Failure
 
 from twistedkv.client.concurrency.checks.outcomes import FailedError, NoAnswerError

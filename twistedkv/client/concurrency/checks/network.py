@@ -119,7 +119,7 @@ def send(connection: socket.socket, data: bytes) -> Steps[None]:
 
 
 def receive(connection: socket.socket) -> Steps[bytes]:
-    """The next data; empty if the connection is closed. It always waits first, so that no server can hog the reactor."""
+    """The next data; empty if the connection is closed. It waits first, so that no server can hog the reactor."""
     to_write = False
     while True:
         yield Wait(connection.fileno(), to_write)

@@ -1,8 +1,8 @@
 """Runs a probe, on a reactor or by blocking.
 
-A probe is a generator that uses non-blocking descriptors, and yields what it waits for. It may be resumed too early, and
-then waits again. When its time is over, :class:`NoAnswerError` is raised inside it. It returns the output of a check that
-passes, and otherwise raises an error. Twisted's connections cost several times as much, and ``Check.run`` has no reactor.
+A probe is a generator that uses non-blocking descriptors, and yields what it waits for. It may be resumed too early,
+and then waits again. When its time is over, :class:`NoAnswerError` is raised inside it. It returns the output of a
+check that passes, and otherwise raises an error. It is no Twisted protocol, because ``Check.run`` has no reactor.
 """
 
 from __future__ import annotations

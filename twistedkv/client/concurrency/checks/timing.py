@@ -26,8 +26,8 @@ _LATE_S: Final = 0.05
 class Deadline:
     """Calls ``expire`` after ``timeout_s`` in which this process was able to take an answer.
 
-    The time is counted in parts. A part whose timer is late is repeated, because this process was suspended or busy: the
-    answer may be waiting to be read, or the request to be sent.
+    The time is counted in parts. A part whose timer is late is repeated, because this process was suspended or busy:
+    the answer may be waiting to be read, or the request to be sent.
     """
 
     def __init__(self, clock: IReactorTime, timeout_s: float, expire: Callable[[], None]) -> None:

@@ -25,7 +25,7 @@ class Trust:
 
     def __init__(self, verify: bool | str | os.PathLike[str], protocol: str) -> None:
         self._verifies = verify is not False  # also for an empty name, as from a variable that is not set
-        self._ca_file = os.path.abspath(verify) if verify and verify is not True else None  # noqa: PTH100
+        self._ca_file = os.path.abspath(verify) if verify and verify is not True else None
         self._protocol = protocol
         try:
             self._context = self._shared_context()
@@ -42,7 +42,7 @@ class Trust:
     def _shared_context(self) -> ssl.SSLContext:
         source: object = ssl.get_default_verify_paths()
         if self._ca_file is not None:
-            status = os.stat(self._ca_file)  # noqa: PTH116
+            status = os.stat(self._ca_file)
             source = (self._ca_file, status.st_ino, status.st_size, status.st_ctime_ns)
         key = (self._verifies, source, self._protocol)
         context = _CONTEXTS.get(key)
