@@ -55,7 +55,7 @@ check-console: tools/console/node_modules ## Check style and types of the consol
 vendor: tools/console/node_modules ## Bundle the console's editor, CodeMirror, again. Needs Node.js and npm.
 	npm --prefix tools/console --silent run vendor
 
-test-system: .venv/.dev helm seaweedfs openapi-tools ## Test real processes and the manual's examples. Needs etcdctl, curl, faketime, Prometheus, nginx, dig and Node.js.
+test-system: .venv/.dev helm seaweedfs consul openapi-tools ## Test real processes and the manual's examples. Needs etcdctl, curl, faketime, Prometheus, nginx, HAProxy, dig, acl and Node.js.
 	$(TIER) tests.system
 
 test-postgresql: .venv/.dev helm ## Test with PostgreSQL and PgBouncer.
@@ -98,6 +98,9 @@ helm: .venv/.dev ## Install Helm for the tests of the chart with micromamba, unl
 
 seaweedfs: .venv/.dev ## Install SeaweedFS, an S3 server for the tests of backups, with micromamba, unless it is there.
 	-$(PY) -m tests.support.servers.s3
+
+consul: .venv/.dev ## Install Consul, Traefik and a Prometheus with Consul's discovery for the tests, with micromamba, once.
+	-$(PY) -m tests.support.servers.consul
 
 openapi-tools: .venv/.dev ## Install Schemathesis and a generator of clients for the tests, once, and print their Python.
 	-@$(PY) -m tests.support.openapi

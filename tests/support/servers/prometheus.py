@@ -67,13 +67,14 @@ class PrometheusProcess:
         }
         (directory / "prometheus.yml").write_text(yaml.safe_dump(settings))
 
-    def start(self) -> None:
-        """Start it and wait until it answers queries.
+    def start(self, program: str | None = None) -> None:
+        """Start it, by default from the ``PATH``, and wait until it answers queries.
 
         Raises:
             AssertionError: it ended.
         """
-        command = [require("prometheus", package="prometheus"), f"--config.file={self._directory / 'prometheus.yml'}"]
+        program = program or require("prometheus", package="prometheus")
+        command = [program, f"--config.file={self._directory / 'prometheus.yml'}"]
         command += [f"--storage.tsdb.path={self._directory / 'data'}", f"--web.listen-address={self._address}"]
         with (self._directory / "log").open("wb") as log:
             self._process = process = subprocess.Popen(command, stdout=log, stderr=log)
@@ -115,6 +116,10 @@ class PrometheusProcess:
             if alert["state"] == "firing":
                 found.setdefault(alert["labels"]["alertname"], []).append(alert["annotations"])
         return found
+
+    def discovered(self) -> list[dict[str, str]]:
+        """Return the labels that the discovery has given to each target."""
+        return [each["discoveredLabels"] for each in self._data("/api/v1/targets")["activeTargets"]]
 
     def _data(self, path: str) -> Any:
         return json.loads(self._get(path))["data"]

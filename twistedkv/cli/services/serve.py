@@ -14,6 +14,7 @@ from twisted.internet.error import CannotListenError
 from twistedkv.cli.command import Command
 from twistedkv.cli.failures import CommandError, Status
 from twistedkv.cli.programs import SignalInbox, run_until
+from twistedkv.cli.services.consul.resource import datacenter_option
 from twistedkv.cli.services.following import log_to_terminal, say
 from twistedkv.cli.services.web import CatalogSite
 from twistedkv.cli.session import connected
@@ -34,10 +35,13 @@ def _listen_address(_: click.Context, __: click.Parameter, text: str | None) -> 
 
 @click.command(cls=Command, example="service serve --dns 127.0.0.1:8600 --http 127.0.0.1:8500")
 @click.option("--dns", metavar="IP:PORT", callback=_listen_address, help="Answer DNS queries here, by UDP and TCP.")
-@click.option("--http", metavar="IP:PORT", callback=_listen_address, help="Serve /services and /prometheus here.")
+@click.option("--http", metavar="IP:PORT", callback=_listen_address, help="Serve JSON and Consul's API here.")
 @click.option("--domain", default="service.internal", show_default=True, help="The domain of the services in DNS.")
+@datacenter_option
 @connected
-async def serve(channel: Channel, dns: tuple[str, int] | None, http: tuple[str, int] | None, domain: str) -> None:
+async def serve(
+    channel: Channel, dns: tuple[str, int] | None, http: tuple[str, int] | None, domain: str, datacenter: str
+) -> None:
     """Answer questions about services, by DNS and HTTP.
 
     The answers come from memory, and stay as they were while the cluster is down. Anybody who can reach the addresses
@@ -66,7 +70,7 @@ async def serve(channel: Channel, dns: tuple[str, int] | None, http: tuple[str, 
                 dns = (dns[0], tcp.getHost().port)
                 ports.callback(reactor.listenUDP(dns[1], UDPResponder(responder), dns[0]).stopListening)
             if http:
-                web = reactor.listenTCP(http[1], CatalogSite(catalog, reactor), 1024, http[0])
+                web = reactor.listenTCP(http[1], CatalogSite(catalog, reactor, datacenter), 1024, http[0])
                 ports.callback(web.stopListening)
                 http = (http[0], web.getHost().port)
         except CannotListenError as error:

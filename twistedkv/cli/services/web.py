@@ -10,6 +10,7 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.web.resource import Resource
 from twisted.web.server import NOT_DONE_YET, Request, Site
 
+from twistedkv.cli.services.consul.resource import DEFAULT_DATACENTER, ConsulAPI
 from twistedkv.client.discovery.catalog import Catalog
 from twistedkv.client.kv.instances import Instance
 from twistedkv.gocompat.durations import parse_duration_s
@@ -28,8 +29,12 @@ def described(instance: Instance) -> dict[str, Any]:
 class CatalogSite(Site):
     """Serves a catalog, without a log of requests."""
 
-    def __init__(self, catalog: Catalog, clock: IReactorTime) -> None:
+    def __init__(self, catalog: Catalog, clock: IReactorTime, datacenter: str = DEFAULT_DATACENTER) -> None:
         super().__init__(_Routes(catalog, clock), _Bodiless, timeout=_IDLE_S, reactor=clock)
+        self._consul = ConsulAPI(catalog, clock, datacenter)
+
+    def getResourceFor(self, request: Any) -> Any:
+        return self._consul if request.postpath[:1] == [b"v1"] else super().getResourceFor(request)
 
     def log(self, request: Any) -> None:
         pass

@@ -1,0 +1,197 @@
+"""Instances in the JSON of Consul. Each host is a node, which is named after it."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from functools import cached_property
+from ipaddress import ip_address
+from typing import Any, Final
+from uuid import NAMESPACE_DNS, uuid5
+
+import orjson
+
+from twistedkv import __version__
+from twistedkv.client.kv.statuses import CheckResult, State, Status
+
+_API_VERSION: Final = "1.7.3"  # the release of Consul that the tests compare with
+_OWN_CHECK: Final = "Registration"
+_NO_REASON: Final = "Maintenance mode is enabled for this service."
+_NODE_INDEXES: Final = {"CreateIndex": 1, "ModifyIndex": 1}  # a node never changes
+
+_Fields = dict[str, Any]
+
+
+@dataclass(frozen=True, slots=True)
+class Part:
+    """One encoded element of an answer, with the facts by which a query selects and sorts it."""
+
+    encoded: bytes
+    host: str = ""
+    tags: frozenset[str] = frozenset()  # in lower case
+    is_passing: bool = True
+
+
+def is_shown(status: Status) -> bool:
+    """Whether Consul would know the instance. One that is leaving or has left counts as deregistered."""
+    return status.is_registered and status.state is not State.LEAVING
+
+
+class Record:
+    """One state of one instance. Each of its forms is encoded when it is first needed.
+
+    Args:
+        index: of the change that has led to this state.
+        before: the previous state of the instance.
+    """
+
+    def __init__(self, status: Status, datacenter: str, index: int, before: Record | None) -> None:
+        self.status = status
+        self._instance = status.instance
+        self._datacenter = datacenter
+        self._checked_index = index
+        self._created_index: int = before._created_index if before else index
+        self._modified_index: int = before._modified_index if before and before._instance == self._instance else index
+
+    @cached_property
+    def in_health(self) -> Part:
+        """Its element of ``/v1/health/service/NAME``."""
+        node = self._node() | {"Meta": {}} | _NODE_INDEXES
+        service = self._service() | {"Service": self._instance.service} | self._indexes(self._modified_index)
+        checks = [_node_check(self._instance.host), *self._checks()]
+        return self._part({"Node": node, "Service": service, "Checks": checks}, self.status.state is State.PASSING)
+
+    @cached_property
+    def in_catalog(self) -> Part:
+        """Its element of ``/v1/catalog/service/NAME``, which says nothing about its health."""
+        service = self._service() | {"Name": self._instance.service, "Kind": ""}
+        prefixed = {f"Service{name}": value for name, value in service.items()}
+        return self._part(self._node() | {"NodeMeta": {}} | prefixed | self._indexes(self._modified_index), True)
+
+    @cached_property
+    def in_state(self) -> Sequence[Part]:
+        """Its elements of ``/v1/health/state/any``."""
+        return [self._part(check, check["Status"] == "passing") for check in self._checks()]
+
+    @property
+    def _id(self) -> str:
+        """Unique in the cluster, and made of characters that HAProxy allows in the name of a server."""
+        return f"{self._instance.service}:{self._instance.host}:{self._instance.port or 0}"
+
+    def _part(self, fields: _Fields, is_passing: bool) -> Part:
+        tags = frozenset(tag.lower() for tag in self._instance.tags)
+        return Part(orjson.dumps(fields), self._instance.host, tags, is_passing)
+
+    def _indexes(self, modified_index: int) -> _Fields:
+        return {"CreateIndex": self._created_index, "ModifyIndex": modified_index}
+
+    def _node(self) -> _Fields:
+        host = self._instance.host
+        return {
+            "ID": _node_id(host),
+            "Node": host,
+            "Address": host,
+            "Datacenter": self._datacenter,
+            "TaggedAddresses": dict.fromkeys(["lan", "wan", *_address_tags(host)], host),
+        }
+
+    def _service(self) -> _Fields:
+        instance = self._instance
+        address = {"Address": instance.host, "Port": instance.port or 0}
+        return address | {
+            "ID": self._id,
+            "Tags": instance.tags,
+            "TaggedAddresses": dict.fromkeys(_address_tags(instance.host), address),
+            "Meta": instance.meta,
+            "Weights": {"Passing": instance.weight, "Warning": 1},
+            "EnableTagOverride": False,
+            "Proxy": {"MeshGateway": {}, "Expose": {}},
+            "Connect": {},
+        }
+
+    def _checks(self) -> list[_Fields]:
+        results = _results(self.status)
+        checks = []
+        if self.status.maintenance is not None:
+            check = _check(self._instance.host, f"_service_maintenance:{self._id}", "Service Maintenance Mode", False)
+            notes = _encodable(self.status.maintenance.reason) or _NO_REASON
+            checks.append(check | {"Notes": notes, "Type": "maintenance"})
+        for number, result in enumerate(results, 1):
+            check_id = f"service:{self._id}:{number}" if len(results) > 1 else f"service:{self._id}"
+            check = _check(self._instance.host, check_id, _encodable(result.name), result.is_passing)
+            checks.append(check | {"Output": _encodable(result.output)})
+        service = {"ServiceID": self._id, "ServiceName": self._instance.service, "ServiceTags": self._instance.tags}
+        return [check | service | self._indexes(self._checked_index) for check in checks]
+
+
+def node_in_state(host: str) -> Part:
+    """A node's own element of ``/v1/health/state/any``."""
+    return Part(orjson.dumps(_node_check(host)), host)
+
+
+def agent(name: str, datacenter: str) -> bytes:
+    """The answer to ``/v1/agent/self``. Go's client requires that each value at the top is an object."""
+    config = {
+        "Datacenter": datacenter,
+        "PrimaryDatacenter": datacenter,
+        "NodeName": name,
+        "NodeID": _node_id(name),
+        "Revision": f"twistedkv {__version__}",
+        "Server": False,
+        "Version": _API_VERSION,
+    }
+    member = {"Name": name, "Addr": "127.0.0.1", "Port": 0, "Tags": {"dc": datacenter, "role": "node"}, "Status": 1}
+    return orjson.dumps({"Config": config, "DebugConfig": {}, "Coord": {}, "Member": member, "Stats": {}, "Meta": {}})
+
+
+def _results(status: Status) -> Sequence[CheckResult]:
+    """At least one check, because Fabio and Traefik's watch notice an instance only by its checks.
+
+    Clients derive the health from the checks. So these must agree with the state, also while the report lags behind it.
+    """
+    if status.state is State.PASSING:
+        results = [each if each.is_passing else replace(each, is_passing=True, output="") for each in status.checks]
+    elif status.state is State.FAILING and all(each.is_passing for each in status.checks):
+        results = [CheckResult(_OWN_CHECK, False, "The instance is not in service.")]
+    else:
+        results = list(status.checks)
+    return results or [CheckResult(_OWN_CHECK, True, "The instance is registered.")]
+
+
+def _check(host: str, check_id: str, name: str, is_passing: bool) -> _Fields:
+    return {
+        "Node": host,
+        "CheckID": check_id,
+        "Name": name,
+        "Status": "passing" if is_passing else "critical",
+        "Notes": "",
+        "Output": "",
+        "ServiceID": "",
+        "ServiceName": "",
+        "ServiceTags": [],
+        "Type": "",
+        "ExposedPort": 0,
+        "Definition": {},
+    }
+
+
+def _node_check(host: str) -> _Fields:
+    """It always passes: the instances of a dead machine leave with their leases."""
+    return _check(host, "serfHealth", "Serf Health Status", True) | _NODE_INDEXES
+
+
+def _node_id(host: str) -> str:
+    return str(uuid5(NAMESPACE_DNS, host))
+
+
+def _address_tags(host: str) -> list[str]:
+    try:
+        version = ip_address(host).version
+    except ValueError:
+        return []
+    return [f"lan_ipv{version}", f"wan_ipv{version}"]
+
+
+def _encodable(text: str) -> str:
+    """The JSON in a key can have half of a surrogate pair, which would make every answer with that text fail."""
+    return text.encode(errors="replace").decode()
