@@ -5,12 +5,14 @@ from __future__ import annotations
 import os
 import stat
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 from typing import BinaryIO, Final
 
 from twisted.logger import Logger
+
+from twistedkv.fileaccess import Access
 
 OTHERS: Final = stat.S_IRWXG | stat.S_IRWXO
 
@@ -81,29 +83,16 @@ def replacing(path: Path, temporary: Path) -> Iterator[BinaryIO]:
     sync_directory(path.parent)
 
 
-def set_access(file: BinaryIO, mode: int, owner: tuple[int, int] | None) -> None:
-    """Set the mode of an open file. ``owner`` is a user and a group, which are set as far as permitted.
-
-    It takes no name, because if root does this in a user's directory, that user could put a link there first.
-    """
-    file.flush()  # a later write would clear the bits for setuid and setgid
-    if owner is not None:
-        user, group = owner
-        # Only root can change the user. In a container that lacks one of the IDs, the error is EINVAL.
-        with suppress(OSError):
-            os.fchown(file.fileno(), -1, group)
-        with suppress(OSError):
-            os.fchown(file.fileno(), user, -1)
-    os.fchmod(file.fileno(), mode)
-
-
-def replace_file(path: Path, content: bytes, mode: int = 0o600, owner: tuple[int, int] | None = None) -> None:
-    """Replace a file atomically and durably. For ``mode`` and ``owner``, see :func:`set_access`."""
+def replace_file(path: Path, content: bytes, mode: int = 0o600, access: Access | None = None) -> None:
+    """Replace a file atomically and durably. With ``access``, it gets those rules instead of ``mode``."""
     temporary = path.with_name(path.name + ".new")
     temporary.unlink(missing_ok=True)  # left by a crash
     with replacing(path, temporary) as file:
         file.write(content)
-        set_access(file, mode, owner)
+        if access is None:
+            os.fchmod(file.fileno(), mode)
+        else:
+            access.give_to(file)
 
 
 def keep_private(path: Path) -> None:

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import os
+import re
 import sys
 from collections.abc import Sequence
-from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import Any, Final
+from typing import Any
 
 import click
 from twisted.internet.defer import Deferred
@@ -28,17 +28,22 @@ from twistedkv.cli.services.following import (
     settle_option,
 )
 from twistedkv.cli.services.output import Output
-from twistedkv.cli.services.templates import Functions, render
+from twistedkv.cli.services.templates import Functions, Template
 from twistedkv.cli.session import connected
 from twistedkv.client.concurrency.checks import in_thread
 from twistedkv.client.kv.instances import SERVICES, Instance, instances_in, log_malformed
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.retry import is_lasting
 from twistedkv.errors import KVError
-from twistedkv.reactor import Reactor
 from twistedkv.waiting.deferreds import first_of
 
-_TEMPLATE_CHECK_S: Final = 1.0  # how often the template's file is checked for changes
+
+def _octal(_: click.Context, __: click.Parameter, text: str | None) -> int | None:
+    if text is None:
+        return None
+    if not re.fullmatch("0?[0-7]{3}", text):
+        raise click.BadParameter(f"{text!r} is not a mode such as 640 or 0600")
+    return int(text, 8)
 
 
 @click.command(
@@ -54,45 +59,62 @@ _TEMPLATE_CHECK_S: Final = 1.0  # how often the template's file is checked for c
     metavar="COMMAND",
     help="A shell command that must accept the new file. With {} for its name, it runs before the file is replaced.",
 )
+@click.option(
+    "--mode",
+    metavar="OCTAL",
+    callback=_octal,
+    help="Mode of the file, such as 640, instead of the old one.",
+)
 @settle_option
 @click.option(
     "--timeout", "timeout_s", type=Wait(), default="30s", show_default=True, help="Time limit of check and reload."
 )
 @connected
 async def render_command(
-    channel: Channel, /, template: Path, output: str, program: Sequence[str], watch: bool, check: str, **times: float
+    channel: Channel,
+    /,
+    template: Path,
+    output: str,
+    program: Sequence[str],
+    watch: bool,
+    check: str,
+    mode: int | None,
+    **times: float,
 ) -> None:
     """Write a file from a template, and keep it current.
 
     PROGRAM runs whenever the file has changed. The template is in Jinja2, and can call key(NAME, DEFAULT),
-    keys(PREFIX), service(NAME, TAG) and services(), which all see the same revision, and the filters json, yaml, shell
-    and from_json. If the template, the check or the program fails, the old file stays. OUTPUT - is standard output.
+    keys(PREFIX), service(NAME, TAG) and services(), which all see the same revision, env(NAME, DEFAULT), and the
+    filters json, yaml, shell, base64, from_json and from_base64. It can include files from its directory. If the
+    template, the check or the program fails, the old file stays. OUTPUT - is standard output.
     """
     log_to_terminal()
     if output == "-":
-        if watch or check or program:
-            raise CommandError("--watch, --check and a program require a file as OUTPUT", Status.BAD_ARGUMENTS)
-        sys.stdout.buffer.write(await _render(channel, template, Reading(channel), set()))
+        if watch or check or program or mode is not None:
+            raise CommandError("--watch, --check, --mode and a program require a file as OUTPUT", Status.BAD_ARGUMENTS)
+        sys.stdout.buffer.write(await _render(channel, Template(template), Reading(channel), set()))
         return
     path = Path(os.path.realpath(output))  # a symbolic link stays one
     if Path(output).suffix in (".j2", ".jinja", ".jinja2"):
         raise CommandError(f"{output} looks like a template, which is the first argument", Status.BAD_ARGUMENTS)
     if path == template.resolve() or (os.path.lexists(path) and not path.is_file()):
         raise CommandError(f"{output} cannot be replaced; name another file, or -", Status.BAD_ARGUMENTS)
-    if not os.access(path.parent, os.W_OK):
+    if not (os.access(path.parent, os.W_OK) or os.access(path, os.W_OK)):
         raise CommandError(f"cannot write in the directory {path.parent}", Status.IO)
     if program:
         find_program(program[0])
-    file = Output(path=path, reactor=channel.reactor, check=check, reload=program, timeout_s=times["timeout_s"])
+    file = Output(
+        path=path, reactor=channel.reactor, check=check, reload=program, timeout_s=times["timeout_s"], mode=mode
+    )
     if not watch:
-        await file.write(await _render(channel, template, Reading(channel), set()))
+        await file.write(await _render(channel, Template(template), Reading(channel), set()))
         return
     with SignalInbox(channel.reactor) as signals:
-        following = Deferred.fromCoroutine(_follow(channel, template, file, times["settle_s"]))
+        following = Deferred.fromCoroutine(_follow(channel, Template(template), file, times["settle_s"]))
         await run_until(following, Deferred.fromCoroutine(signals.until_stop(None)))
 
 
-async def _render(channel: Channel, template: Path, reading: Reading, malformed: set[bytes]) -> bytes:
+async def _render(channel: Channel, template: Template, reading: Reading, malformed: set[bytes]) -> bytes:
     """The template runs in a thread, so that it can wait for each key that it turns out to need."""
 
     def read(name: bytes, is_prefix: bool) -> dict[bytes, bytes]:
@@ -113,13 +135,13 @@ async def _render(channel: Channel, template: Path, reading: Reading, malformed:
     def find(service: str) -> list[Instance]:
         return instances_in(read(SERVICES + (f"{service}/".encode() if service else b""), True).items(), skip)
 
-    return await in_thread(channel.reactor, partial(render, template, Functions(read, find)))
+    return await in_thread(channel.reactor, partial(template.render, Functions(read, find)))
 
 
-async def _follow(channel: Channel, template: Path, file: Output, settle_s: float) -> None:
+async def _follow(channel: Channel, template: Template, file: Output, settle_s: float) -> None:
     attempts, malformed, has_read = Attempts(), set[bytes](), False
     while True:
-        reading, stamp = Reading(channel), _stamp(template)
+        reading = Reading(channel)
         waits: list[Deferred[None]] = []
         try:
             content = await _render(channel, template, reading, malformed)
@@ -132,23 +154,5 @@ async def _follow(channel: Channel, template: Path, file: Output, settle_s: floa
                 raise
             problem = CommandError(file_error(error)) if isinstance(error, OSError) else error
             waits.append(deferLater(channel.reactor, attempts.failed(problem, "will try again")))
-        waits.append(Deferred.fromCoroutine(_until_edited(channel.reactor, template, stamp)))
+        waits.append(Deferred.fromCoroutine(template.until_edited(channel.reactor)))
         await first_of(Deferred.fromCoroutine(reading.until_changed(settle_s)), *waits)
-
-
-async def _until_edited(reactor: Reactor, template: Path, stamp: object) -> None:
-    """Wait until the file has changed, and then stayed the same for a moment: an editor may still be writing it."""
-    last = stamp
-    while True:
-        now = _stamp(template)
-        if now != stamp and now == last:
-            return
-        last = now
-        await deferLater(reactor, _TEMPLATE_CHECK_S)
-
-
-def _stamp(file: Path) -> object:
-    with suppress(OSError):
-        found = file.stat()
-        return found.st_mtime_ns, found.st_size, found.st_ino
-    return None

@@ -8,7 +8,6 @@ Twisted, so this module imports Twisted late.
 from __future__ import annotations
 
 import os
-import stat
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
@@ -180,14 +179,14 @@ def _lock(descriptor: int) -> None:
 
 
 def _replace(name: str, content: bytes, like: str = "") -> None:
-    """Replace a file unless it has this content. It keeps its owner and its mode, because a timer may run as root.
+    """Replace a file unless it has this content. It keeps its access rules, because a timer may run as root.
 
     Args:
-        like: the file that has the owner and the mode, if this one may be missing.
+        like: the file that has the access rules, if this one may be missing.
     """
+    from twistedkv.fileaccess import Access
     from twistedkv.privatefiles import replace_file
 
     path = Path(name).resolve()
     if not path.exists() or path.read_bytes() != content:
-        old = os.stat(like or path)
-        replace_file(path, content, stat.S_IMODE(old.st_mode), (old.st_uid, old.st_gid))
+        replace_file(path, content, access=Access.of(Path(like or path)))

@@ -2,17 +2,22 @@
 
 from __future__ import annotations
 
+import base64
 import json
+import os
 import subprocess
 from pathlib import Path
 
 import yaml
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from jinja2 import Environment
+from twisted.internet.defer import Deferred
+from twisted.internet.testing import MemoryReactorClock
 from twisted.trial.unittest import SynchronousTestCase
 
 from twistedkv.cli.failures import CommandError
-from twistedkv.cli.services.templates import Functions, render
+from twistedkv.cli.services.templates import Functions, Template
 from twistedkv.client import Instance, instances_in
 
 _TEXT = st.text(st.characters(codec="utf-8", exclude_characters="\0\ufeff") | st.sampled_from("'\"\\$`\n\r #:\x85"))
@@ -24,9 +29,10 @@ _DATA = st.recursive(
 )
 
 
-class TemplateTests(SynchronousTestCase):
+class _Case(SynchronousTestCase):
     def setUp(self) -> None:
         self.file = Path(self.mktemp())
+        self.template = Template(self.file)
         self.keys = {b"s/a": b"1", b"s/b": b"2", b"nul": b"a\0", b"binary": b"\xff", b"services/web/1": b"b:1"}
         self.keys |= {b"services/web/2": b'{"Addr": "a:2", "Tags": ["v2"]}', b"services/web/3": b"{"}
         self.skipped: list[bytes] = []
@@ -40,8 +46,10 @@ class TemplateTests(SynchronousTestCase):
 
     def render(self, source: str, encoding: str = "utf-8") -> str:
         self.file.write_bytes(source.encode(encoding))
-        return render(self.file, Functions(self.read, self.find)).decode()
+        return self.template.render(Functions(self.read, self.find)).decode(errors="surrogateescape")
 
+
+class TemplateTests(_Case):
     def test_functions(self) -> None:
         """A template gets keys, defaults, prefixes and instances, without the malformed ones."""
         source = """[{{ key("s/a") }}, {{ key("none", 7) }}, {{ keys("s/") | json }},
@@ -87,3 +95,155 @@ class TemplateTests(SynchronousTestCase):
         self.keys[b"k"] = text.encode()
         script = self.render("printf '<%s>' {{ key('k') | shell }}")
         self.assertEqual(subprocess.check_output(["sh", "-c", script]).decode(), f"<{text}>")
+
+    def test_names_of_services(self) -> None:
+        """Case does not matter, and a name or tag that nothing can have is an error, also after ``services()``."""
+        self.keys[b"services/by.hand/1"] = b"a:1"
+        for first in ("", "{% set _ = services() %}"):
+            self.assertEqual(
+                self.render(first + "{{ service('Web') | length }}{{ service('by.hand') | length }}"), "21"
+            )
+            for arguments in ("'web|passing'", "'v2.web'", "'web@dc1'", "'web/'", "'web '", "none", "'web', ['v2']"):
+                self.assertRaises(CommandError, self.render, f"{first}{{{{ service({arguments}) }}}}")
+
+    def test_meta_and_weight(self) -> None:
+        """Both are attributes of an instance, and fields of its JSON."""
+        self.keys[b"services/db/1"] = Instance("db", "a:1", meta={"zone": "b"}, weight=3).encoded()
+        self.assertEqual(self.render("{% set db = service('db')[0] %}{{ db.meta.zone }} {{ db.weight }}"), "b 3")
+        (found,) = json.loads(self.render("{{ service('db') | json }}"))
+        self.assertEqual((found["meta"], found["weight"]), ({"zone": "b"}, 3))
+
+    def test_env(self) -> None:
+        """An empty variable is set, and a missing one needs a default."""
+        self.patch(os, "environ", {"A": "1", "EMPTY": ""})
+        self.assertEqual(self.render("{{ env('A') }},{{ env('EMPTY', 2) }},{{ env('B', 3) }}"), "1,,3")
+        self.assertIn("'B'", str(self.assertRaises(CommandError, self.render, "{{ env('B') }}")))
+
+    def test_base64(self) -> None:
+        """Any bytes go through both filters unchanged, and decoding takes the usual variants."""
+        for data in (b"", "ü\r\n".encode(), b"\xef\xbb\xbfmarked", bytes(range(256))):
+            self.keys[b"b/k"] = data
+            self.assertEqual(self.render("{{ key('b/k') | base64 }}"), base64.b64encode(data).decode())
+            self.assertEqual(self.render("{{ keys('b/').k | base64 }}"), base64.b64encode(data).decode())
+            for text in (base64.encodebytes(data), base64.urlsafe_b64encode(data).rstrip(b"=")):
+                self.keys[b"k"] = text
+                self.assertEqual(self.render("{{ key('k') | from_base64 }}").encode(errors="surrogateescape"), data)
+        for wrong in ("'a' | from_base64", "'a!bc' | from_base64", "'/w==' | from_base64 | json", "[1] | base64"):
+            self.assertRaises(CommandError, self.render, f"{{{{ {wrong} }}}}")
+
+    def test_binary_value_as_text(self) -> None:
+        """Every other use of a binary value is an error that names the key."""
+        for use in ("", "| json", "| int", "| default(1)", "~ 'a'", "== 'a'", "| shell", "| length", "and 1"):
+            error = self.assertRaises(CommandError, self.render, f"{{{{ key('binary') {use} }}}}")
+            self.assertIn("value of binary", str(error))
+
+    def test_errors_quote_no_value(self) -> None:
+        """Neither a value nor a part of it is in a message; the template's own words are."""
+        for secret in ("db://shop:sesame@a/b", 'it\'s "sesame"', "a'sesame" * 100):
+            self.keys[b"k"] = secret.encode()
+            for fault in (
+                *("{}[k]", "{}[k[2:]]", "[].index(k)", "{}.pop(k)", "k | from_json", "k | from_base64", "k + 1"),
+                *("service(k)", "env(k)", "key(k)", "[1] | map(k) | list", "'{:{}}'.format(1, k)"),
+            ):
+                error = self.assertRaises(CommandError, self.render, f"{{% set k = key('k') %}}{{{{ {fault} }}}}")
+                self.assertNotIn("sesame", str(error))
+        self.assertIn("'adress'", str(self.assertRaises(CommandError, self.render, "{{ service('web')[0].adress }}")))
+
+
+class LineTests(_Case):
+    def test_lines_with_text(self) -> None:
+        """A line with text keeps its end, as in Jinja2's manual."""
+        for source in (
+            "a{% if 1 %} b{% endif %}\nc{% if 0 %} d{% endif %}\ne\n",
+            "a:\n  {% if 1 %}b: 1{% endif %}\n  {# why #}c: {{ 2 }}{# why #}\nd",
+            "{% for n in 1, 2 %}{{ n }}{% endfor %}\nb",
+            "echo {% raw %}${#a} {% if %}{% endraw %}\nb",
+            "{{ '%}\n' }}{% if '%}\n'\n %}{% endif %}\nb",
+            "a {% if 1 -%}\n b {% endif +%}\nc {#- d -#}\ne",
+            "a {\n{%- for n in 1, 2 %}\n  {{ n }};\n{%- endfor %}\n}\n",
+            "{%- for n in 1, 2 %}\n{{ n }}\n{%- endfor %}\nb",
+        ):
+            expected = Environment(keep_trailing_newline=True).from_string(source).render()
+            self.assertEqual(self.render(source), expected)
+            self.assertEqual(self.render(source.replace("\n", "\r\n")), expected.replace("\n", "\r\n"))
+
+    def test_lines_with_only_tags(self) -> None:
+        """A line that writes nothing vanishes whole."""
+        for line in (
+            "  {% if 1 %}{% endif %}",
+            "\t{# a\nb #}",
+            "{% set a =\n1 %}{# c #}",
+            "{% set a %}text{% endset %}",
+            "{% macro m(a=1) %}\ntext{% endmacro %}",
+            "{% if 1 -%}\n{% endif %}",
+        ):
+            self.assertEqual(self.render(f"a\n{line}\n  b\n"), "a\n  b\n", line)
+
+    def test_numbers_in_errors(self) -> None:
+        """Errors have the line of the file."""
+        for fault in ("{{ 1 / 0 }}", "{% nothing %}", "{{ ? }}", "{# a"):
+            source = f"a{{% if 1 %}}\r\n{{% endif %}}\r\n{{% include 'no' ignore missing %}}\r\n{fault}"
+            self.assertIn(f"{self.file}:4: ", str(self.assertRaises(CommandError, self.render, source)))
+
+
+class IncludeTests(_Case):
+    def write(self, name: str, source: str, encoding: str = "utf-8") -> Path:
+        path = self.file.parent / name
+        path.parent.mkdir(exist_ok=True)
+        path.write_bytes(source.encode(encoding))
+        return path
+
+    def test_include_import_extends(self) -> None:
+        """Names are relative to the file that has them, and each file is decoded and can call the functions."""
+        self.write("base", "<{% block body %}{% endblock %}>")
+        self.write("macros", "{% macro a() %}{{ key('s/a') }}{% endmacro %}")
+        self.write("parts/one", "{% import '../macros' as m %}{{ m.a() }}{% include 'two' %}")
+        self.write("parts/two", "ü", "utf-16")
+        source = "{% extends 'base' %}{% block body %}{% include 'parts/one' %}{% endblock %}"
+        self.assertEqual(self.render(source), "<1ü>")
+
+    def test_last_line(self) -> None:
+        """A file that is included on a line of its own gives whole lines, with the template's line ends."""
+        for part, expected in (("{{ n }}", "1\r\n"), ("{{ n }}\n", "1\r\n"), ("", "")):
+            self.write("part", part)
+            self.assertEqual(self.render("{% set n = 1 %}\r\n  {% include 'part' %}\r\nb"), f"{expected}b")
+
+    def test_block_on_lines_of_its_own(self) -> None:
+        """It gives whole lines, however the other file writes it."""
+        for block in ("{% block b %}{% endblock %}", "{%block b%}\nold\n{%endblock%}"):
+            self.write("base", f"a\n{block}\nc\n")
+            for body, expected in (("b", "b\n"), ("\nb\n", "b\n"), ("", "")):
+                source = f"{{% extends 'base' %}}\n{{% block b %}}{body}{{% endblock %}}\n"
+                self.assertEqual(self.render(source), f"a\n{expected}c\n")
+
+    def test_errors(self) -> None:
+        """An error names the included file and its line."""
+        for fault in ("{{ 1 / 0 }}", "{% if %}", "{% include 'missing' %}", "{% include 'part' %}"):
+            part = self.write("part", f"\n\n{fault}")
+            self.assertIn(f"{part}:3: ", str(self.assertRaises(CommandError, self.render, "{% include 'part' %}")))
+
+    def test_outside_of_the_directory(self) -> None:
+        """Only a symbolic link leads to a file elsewhere."""
+        outside = self.write("../outside", "text").resolve()
+        for name in ("../outside", "a/../../outside", outside):
+            self.assertRaises(CommandError, self.render, f"{{% include '{name}' %}}")
+        self.file.with_name("link").symlink_to(outside)
+        self.assertEqual(self.render("{% include 'link' %}"), "text")
+
+    def test_until_edited(self) -> None:
+        """A change of a used or a missing file counts once it has rested, also if it came before the wait."""
+        clock = MemoryReactorClock()
+        self.write("used", "")
+        for name in ("used", "missing", self.file.name):
+            self.render("{% include 'used' %}{% include 'missing' ignore missing %}")
+            self.write("other", name)
+            waiting = Deferred.fromCoroutine(self.template.until_edited(clock))
+            clock.pump([1, 1, 1])
+            for source in ("a", "ab"):
+                self.write(name, source)
+                clock.advance(1)
+                self.assertNoResult(waiting)
+            late = Deferred.fromCoroutine(self.template.until_edited(clock))
+            clock.advance(1)
+            self.successResultOf(waiting)
+            self.successResultOf(late)
