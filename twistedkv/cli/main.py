@@ -15,7 +15,7 @@ import twistedkv
 from twistedkv.cli.command import PROGRAM_NAMES, LazyCommand, LazyGroup, complete_variable
 from twistedkv.cli.failures import CommandError, SignalError, Status, file_error, hint
 from twistedkv.cli.options import GLOBAL_OPTIONS, Settings
-from twistedkv.config.redaction import without_tokens
+from twistedkv.config.redaction import without_secrets
 from twistedkv.errors import AuthFailedError, KVError
 
 _KEYS: Final = "Keys and values"
@@ -138,12 +138,12 @@ def run(arguments: Sequence[str] | None = None) -> None:
         if chosen.debug:
             import traceback  # seldom needed
 
-            sys.stderr.write(without_tokens(traceback.format_exc()))
+            sys.stderr.write(without_secrets(traceback.format_exc()))
         text, status = _text_and_status(error)
         with suppress(OSError):
-            click.echo(f"Error: {without_tokens(text)}", err=True)
+            click.echo(f"Error: {without_secrets(text)}", err=True)
             if advice := (isinstance(error, CommandError) and error.hint) or hint(text, chosen):
-                click.echo(f"Hint: {without_tokens(advice)}", err=True)
+                click.echo(f"Hint: {without_secrets(advice)}", err=True)
     except click.Abort as error:
         if isinstance(error.__context__, KeyboardInterrupt):  # click replaces it when a question is interrupted
             _end_by(signal.SIGINT)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
@@ -169,7 +170,7 @@ def _setting_text(name: str, value: object) -> str:
         case float():
             return duration_text(value)
         case tuple():
-            return f"[{','.join(value)}]"
+            return f"[{re.sub('[^/,]*:[^/].*@', f'{_HIDDEN}@', ','.join(value))}]"
         case None | "":
             return ""
     if name in ("password", "auth_jwt_token"):

@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 
 from twisted.logger import Logger
 
-from twistedkv.config.redaction import TOKEN_PREFIX, without_tokens
+from twistedkv.config.redaction import TOKEN_PREFIX, without_secrets
 from twistedkv.config.types import BOOL, ValueType
 
 ENVIRONMENT_PREFIXES = ("TWISTEDKV_", "ETCD_")  # in order of precedence
@@ -27,7 +27,7 @@ class ConfigError(Exception):
     """The configuration is invalid. The message is one line: where a value was set, the value, what was expected."""
 
     def __str__(self) -> str:
-        return without_tokens(super().__str__())
+        return without_secrets(super().__str__())
 
 
 @dataclass(frozen=True, slots=True)

@@ -18,6 +18,7 @@ from twistedkv.cli.terminal import printable
 from twistedkv.client.kv.rangereader import RangeReader
 from twistedkv.client.kv.watcher import Watcher
 from twistedkv.client.transport.channel import Channel
+from twistedkv.config.redaction import without_secrets
 from twistedkv.errors import KVError
 from twistedkv.pb.keys import prefix_range
 from twistedkv.pb.rpc_pb2 import WatchCreateRequest
@@ -68,7 +69,7 @@ program_argument = click.argument("program", nargs=-1, metavar="[-- PROGRAM...]"
 def say(text: object) -> None:
     """Print one line on standard error, which the program may share."""
     with suppress(OSError):  # the reader of standard error has exited; that must not end a registration
-        click.echo(f"tkv: {printable(' '.join(str(text).split()).encode(errors='replace'))}", err=True)
+        click.echo(f"tkv: {printable(without_secrets(' '.join(str(text).split())).encode(errors='replace'))}", err=True)
 
 
 def log_to_terminal() -> None:

@@ -57,9 +57,12 @@ class Endpoint:
             if not rest:
                 raise ValueError(f"{text!r}: a unix URL needs the path of a socket")
             return cls(text, "localhost", 0, scheme == "unixs", rest)
+        if "@" in rest:
+            raise ValueError("an endpoint cannot have a user or a password; give them separately")
         address = _ADDRESS.fullmatch(rest)
         if address is None or not (address[1] or address[2]) or int(address[3] or 0) > 65535:
-            raise ValueError(f"{text!r} is not an address such as https://10.0.0.1:2379")
+            shown = re.sub(r"(?<=\w):[^\d:/].*", ":***", text)  # a comma in a password has split the URL
+            raise ValueError(f"{shown!r} is not an address such as https://10.0.0.1:2379")
         port = int(address[3] or DEFAULT_PORT)
         return cls(text, address[1] or address[2], port, secure if scheme is None else scheme == "https")
 
