@@ -18,6 +18,7 @@ from tests import ROOT
 from tests.support.logs import logged_warnings
 from twistedkv.config.load import load_config
 from twistedkv.config.options import OPTION_OF_FIELD, OPTIONS, ClusterState, CompactionMode, Config
+from twistedkv.config.redaction import without_secrets
 from twistedkv.config.sources import ConfigError, parse_flags
 from twistedkv.config.types import BOOL, parse_integer, parse_size
 from twistedkv.config.urls import InitialCluster, Url, parse_url
@@ -173,7 +174,10 @@ class RefusalTests(_Case):
             ("log-rotation-config-json", "[]"),
             ("log-rotation-config-json", '{"maxsize": "1"}'),
         ):
-            self.assertIn(f"--{option} is {text!r}", self.refusal(enable_log_rotation="true", **{option: text}), option)
+            shown = without_secrets(text)
+            self.assertIn(
+                f"--{option} is {shown!r}", self.refusal(enable_log_rotation="true", **{option: text}), option
+            )
 
     def test_options_that_require_others(self) -> None:
         """The error message for an option without another one that it requires names both."""

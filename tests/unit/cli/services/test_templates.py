@@ -176,6 +176,7 @@ class LineTests(_Case):
             "{% set a %}text{% endset %}",
             "{% macro m(a=1) %}\ntext{% endmacro %}",
             "{% if 1 -%}\n{% endif %}",
+            "{% include 'no' ignore missing %}\n{%- set a = 1 %}",
         ):
             self.assertEqual(self.render(f"a\n{line}\n  b\n"), "a\n  b\n", line)
 

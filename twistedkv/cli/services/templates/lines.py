@@ -154,7 +154,8 @@ class _Insertions:
             self._keep_line_end(last)
             self._keep_indentation(self._line.tags[0])
             return
-        for tag in reversed(self._line.tags):
+        tags, self._line = self._line.tags, _Line()  # now, because a {%- may hide the line end from add_text
+        for tag in reversed(tags):
             first = tag if tag.name == "include" else tag.opening
             if first is not None:
                 self._complete_lines(first, tag)
