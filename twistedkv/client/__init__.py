@@ -6,6 +6,7 @@ from importlib import import_module as _import_module
 if _typing.TYPE_CHECKING:  # "as" tells type checkers that a name is public
     from twistedkv.client.awaitable import AwaitableDeferred as AwaitableDeferred
     from twistedkv.client.awaitable import Iteration as Iteration
+    from twistedkv.client.blocking.catalog import BlockingCatalog as BlockingCatalog
     from twistedkv.client.blocking.client import BlockingClient as BlockingClient
     from twistedkv.client.blocking.wrappers import BlockingChanges as BlockingChanges
     from twistedkv.client.blocking.wrappers import BlockingDecodedMirror as BlockingDecodedMirror
@@ -28,12 +29,16 @@ if _typing.TYPE_CHECKING:  # "as" tells type checkers that a name is public
     from twistedkv.client.concurrency.lock import LockLostError as LockLostError
     from twistedkv.client.concurrency.mirror import Mirror as Mirror
     from twistedkv.client.concurrency.registration import Registration as Registration
+    from twistedkv.client.discovery.catalog import Catalog as Catalog
     from twistedkv.client.finding.choices import SetupError as SetupError
     from twistedkv.client.kv.changes import Change as Change
     from twistedkv.client.kv.changes import Changes as Changes
     from twistedkv.client.kv.instances import Instance as Instance
     from twistedkv.client.kv.instances import instances_in as instances_in
     from twistedkv.client.kv.rangereader import RangeReader as RangeReader
+    from twistedkv.client.kv.statuses import CheckResult as CheckResult
+    from twistedkv.client.kv.statuses import State as State
+    from twistedkv.client.kv.statuses import Status as Status
     from twistedkv.client.kv.times import NoTimesError as NoTimesError
     from twistedkv.client.kv.times import TooEarlyError as TooEarlyError
     from twistedkv.client.kv.txn import Field as Field
@@ -52,6 +57,7 @@ if _typing.TYPE_CHECKING:  # "as" tells type checkers that a name is public
 
 _MODULES = {
     "client.awaitable": ["AwaitableDeferred", "Iteration"],
+    "client.blocking.catalog": ["BlockingCatalog"],
     "client.blocking.client": ["BlockingClient"],
     "client.blocking.wrappers": [
         "BlockingChanges",
@@ -72,10 +78,12 @@ _MODULES = {
     "client.concurrency.lock": ["Lock", "LockLostError"],
     "client.concurrency.mirror": ["Mirror"],
     "client.concurrency.registration": ["Registration"],
+    "client.discovery.catalog": ["Catalog"],
     "client.finding.choices": ["SetupError"],
     "client.kv.changes": ["Change", "Changes"],
     "client.kv.instances": ["Instance", "instances_in"],
     "client.kv.rangereader": ["RangeReader"],
+    "client.kv.statuses": ["CheckResult", "State", "Status"],
     "client.kv.times": ["NoTimesError", "TooEarlyError"],
     "client.kv.txn": ["Field", "GrantedLease", "Key", "Outcome"],
     "client.kv.values": ["ContentionError"],

@@ -18,6 +18,7 @@ from twistedkv.client.concurrency.lease import Lease
 from twistedkv.client.concurrency.lock import LeasedLock, Lock
 from twistedkv.client.concurrency.mirror import Mirror
 from twistedkv.client.concurrency.registration import Registration
+from twistedkv.client.discovery.catalog import Catalog
 from twistedkv.client.kv.changes import Change, Changes
 from twistedkv.client.kv.instances import Instance
 from twistedkv.client.kv.rangereader import RangeReader
@@ -357,6 +358,10 @@ class Client:
     async def services(self, name: str = "", tag: str = "") -> list[Instance]:
         """The instances of a service, or of all services, optionally only those with a tag."""
         return passing(await read_statuses(self.channel, name, tag))
+
+    def catalog(self, name: str = "") -> Catalog:
+        """The instances of a service, or of all, always up to date: ``async with kv.catalog("web") as catalog``."""
+        return Catalog(self.channel, name)
 
     # --- other calls -------------------------------------------------------------------------------------------------
 

@@ -5,40 +5,25 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Sequence
-from contextlib import suppress
-from functools import partial
 from pathlib import Path
-from typing import Any, Final
 
 import click
 from twisted.internet.defer import Deferred
-from twisted.internet.task import deferLater
-from twisted.internet.threads import blockingCallFromThread
 
 from twistedkv.cli.command import Command
-from twistedkv.cli.failures import CommandError, Status, file_error
+from twistedkv.cli.failures import CommandError, Status
 from twistedkv.cli.programs import SignalInbox, find_program, run_until
 from twistedkv.cli.services.following import (
-    Attempts,
-    Reading,
     Wait,
     log_to_terminal,
     program_argument,
-    say,
     settle_option,
 )
 from twistedkv.cli.services.output import Output
-from twistedkv.cli.services.templates import Functions, render
+from twistedkv.cli.services.rerender import follow, render_once
+from twistedkv.cli.services.templates import Template
 from twistedkv.cli.session import connected
-from twistedkv.client.concurrency.checks import in_thread
-from twistedkv.client.kv.instances import SERVICES, Instance, instances_in, log_malformed
 from twistedkv.client.transport.channel import Channel
-from twistedkv.client.transport.retry import is_lasting
-from twistedkv.errors import KVError
-from twistedkv.reactor import Reactor
-from twistedkv.waiting.deferreds import first_of
-
-_TEMPLATE_CHECK_S: Final = 1.0  # how often the template's file is checked for changes
 
 
 @click.command(
@@ -72,7 +57,7 @@ async def render_command(
     if output == "-":
         if watch or check or program:
             raise CommandError("--watch, --check and a program require a file as OUTPUT", Status.BAD_ARGUMENTS)
-        sys.stdout.buffer.write(await _render(channel, template, Reading(channel), set()))
+        sys.stdout.buffer.write(await render_once(channel, Template(template)))
         return
     path = Path(os.path.realpath(output))  # a symbolic link stays one
     if Path(output).suffix in (".j2", ".jinja", ".jinja2"):
@@ -85,70 +70,8 @@ async def render_command(
         find_program(program[0])
     file = Output(path=path, reactor=channel.reactor, check=check, reload=program, timeout_s=times["timeout_s"])
     if not watch:
-        await file.write(await _render(channel, template, Reading(channel), set()))
+        await file.write(await render_once(channel, Template(template)))
         return
     with SignalInbox(channel.reactor) as signals:
-        following = Deferred.fromCoroutine(_follow(channel, template, file, times["settle_s"]))
+        following = Deferred.fromCoroutine(follow(channel, Template(template), file, times["settle_s"]))
         await run_until(following, Deferred.fromCoroutine(signals.until_stop(None)))
-
-
-async def _render(channel: Channel, template: Path, reading: Reading, malformed: set[bytes]) -> bytes:
-    """The template runs in a thread, so that it can wait for each key that it turns out to need."""
-
-    def read(name: bytes, is_prefix: bool) -> dict[bytes, bytes]:
-        known = reading.known(name, is_prefix)
-        if known is not None:
-            return known
-        found: dict[bytes, bytes] = blockingCallFromThread(channel.reactor, ask, name, is_prefix)
-        return found
-
-    def ask(name: bytes, is_prefix: bool) -> Any:
-        return Deferred.fromCoroutine(reading.read(name, is_prefix))
-
-    def skip(key: bytes, error: ValueError) -> None:
-        if key not in malformed:
-            malformed.add(key)
-            log_malformed(key, error)
-
-    def find(service: str) -> list[Instance]:
-        return instances_in(read(SERVICES + (f"{service}/".encode() if service else b""), True).items(), skip)
-
-    return await in_thread(channel.reactor, partial(render, template, Functions(read, find)))
-
-
-async def _follow(channel: Channel, template: Path, file: Output, settle_s: float) -> None:
-    attempts, malformed, has_read = Attempts(), set[bytes](), False
-    while True:
-        reading, stamp = Reading(channel), _stamp(template)
-        waits: list[Deferred[None]] = []
-        try:
-            content = await _render(channel, template, reading, malformed)
-            has_read = True
-            if await file.write(content):
-                say(f"wrote {file.path}")
-            attempts.succeeded()
-        except (CommandError, KVError, OSError) as error:
-            if isinstance(error, KVError) and is_lasting(error) and not has_read:
-                raise
-            problem = CommandError(file_error(error)) if isinstance(error, OSError) else error
-            waits.append(deferLater(channel.reactor, attempts.failed(problem, "will try again")))
-        waits.append(Deferred.fromCoroutine(_until_edited(channel.reactor, template, stamp)))
-        await first_of(Deferred.fromCoroutine(reading.until_changed(settle_s)), *waits)
-
-
-async def _until_edited(reactor: Reactor, template: Path, stamp: object) -> None:
-    """Wait until the file has changed, and then stayed the same for a moment: an editor may still be writing it."""
-    last = stamp
-    while True:
-        now = _stamp(template)
-        if now != stamp and now == last:
-            return
-        last = now
-        await deferLater(reactor, _TEMPLATE_CHECK_S)
-
-
-def _stamp(file: Path) -> object:
-    with suppress(OSError):
-        found = file.stat()
-        return found.st_mtime_ns, found.st_size, found.st_ino
-    return None

@@ -6,12 +6,14 @@ import json
 import shlex
 import traceback
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
 import yaml
 from jinja2 import StrictUndefined, TemplateSyntaxError, Undefined
 from jinja2.sandbox import SandboxedEnvironment
+from twisted.internet.task import deferLater
 
 from twistedkv.cli.failures import CommandError
 from twistedkv.cli.services.following import text_of
@@ -19,6 +21,7 @@ from twistedkv.cli.services.web import described
 from twistedkv.cli.terminal import printable
 from twistedkv.client.kv.instances import Instance
 from twistedkv.errors import KVError
+from twistedkv.reactor import Reactor
 
 Read = Callable[[bytes, bool], dict[bytes, bytes]]  # see Reading.read; blocks
 Find = Callable[[str], Sequence[Instance]]  # the passing instances of a service, or of all if it is empty; blocks
@@ -134,3 +137,32 @@ def _as_yaml(value: object) -> str:
         return "[" + ", ".join(map(_as_yaml, plain)) + "]"
     style = '"' if isinstance(plain, str) else None
     return yaml.safe_dump(plain, default_style=style, width=float("inf")).removesuffix("...\n").strip()
+
+
+class Template:
+    """The file of a template."""
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+        self._rendered: object = None  # the stamp of the file when it was last read
+
+    def render(self, functions: Functions) -> bytes:
+        """See :func:`render`."""
+        self._rendered = self._stamp()
+        return render(self._path, functions)
+
+    async def until_edited(self, reactor: Reactor) -> None:
+        """Wait until the file has changed, and then stayed the same for a moment: an editor may still be writing it."""
+        last = self._rendered
+        while True:
+            now = self._stamp()
+            if now != self._rendered and now == last:
+                return
+            last = now
+            await deferLater(reactor, 1.0)
+
+    def _stamp(self) -> object:
+        with suppress(OSError):
+            found = self._path.stat()
+            return found.st_mtime_ns, found.st_size, found.st_ino
+        return None

@@ -12,6 +12,7 @@ from typing import Any, TypeVar, overload
 from twisted.internet.defer import Deferred
 
 from twistedkv.client.awaitable import Iteration, returns_deferred
+from twistedkv.client.blocking.catalog import BlockingCatalog
 from twistedkv.client.blocking.thread import LoopThread
 from twistedkv.client.blocking.wrappers import (
     BlockingChanges,
@@ -266,6 +267,10 @@ class BlockingClient:
     def services(self, name: str = "", tag: str = "") -> list[Instance]:
         """The instances of a service, or of all services, optionally only those with a tag."""
         return self._run(lambda kv: kv.services(name, tag))
+
+    def catalog(self, name: str = "") -> BlockingCatalog:
+        """The instances of a service, or of all, always up to date: ``catalog = kv.catalog("web")``."""
+        return BlockingCatalog(self._connect, name, self._timeout_s)
 
     # --- other calls -------------------------------------------------------------------------------------------------
 

@@ -1,69 +1,118 @@
-"""All instances of all services in memory."""
+"""The instances of services in memory."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import Self
+from datetime import datetime
+from typing import Final
 
 from twisted.internet.defer import Deferred
-from twisted.python.failure import Failure
+from twisted.internet.interfaces import IDelayedCall
+from twisted.internet.task import deferLater
+from twisted.logger import Logger
 
-from twistedkv.client.concurrency.mirror import Mirror
-from twistedkv.client.kv.changes import Change
-from twistedkv.client.kv.instances import SERVICES, Instance, log_malformed
-from twistedkv.client.kv.statuses import STATUSES, Entry, Status, parse_entry, passing, statuses_of
+from twistedkv.client.awaitable import returns_deferred
+from twistedkv.client.concurrency.task import PersistentTask
+from twistedkv.client.discovery.contact import GRACE_S, Answer, Contact, Probe
+from twistedkv.client.discovery.entries import Entries
+from twistedkv.client.discovery.merged import MergedWatch
+from twistedkv.client.kv.instances import SERVICES, Instance, is_service_name
+from twistedkv.client.kv.rangereader import RangeReader
+from twistedkv.client.kv.statuses import STATUSES, Status, passing
 from twistedkv.client.transport.channel import Channel
-from twistedkv.errors import PermissionDeniedError
-from twistedkv.pb.keys import as_bytes
-from twistedkv.waiting.deferreds import DeferredGroup
+from twistedkv.errors import CompactedError, KVError, PermissionDeniedError
+from twistedkv.pb.keys import prefix_range
+from twistedkv.pb.kv_pb2 import Event, KeyValue
+from twistedkv.pb.methods import RANGE
+from twistedkv.pb.rpc_pb2 import RangeRequest
+from twistedkv.waiting.deferreds import DeferredGroup, first_of
+
+MAX_EMPTY_SERVICES: Final = 10_000  # whose last index is remembered
+PERMISSION_CHECK_S: Final = 30.0  # how often a missing permission for the statuses is tried again
+
+_log = Logger()
 
 
 @dataclass(slots=True)
 class _Service:
-    entries: dict[bytes, Entry] = field(default_factory=dict)
-    statuses: Sequence[Status] = ()
-    instances: Sequence[Instance] = ()
+    """The sequences are made on demand, so that a change costs the same in a service of any size."""
+
     index: int = 0
+    by_address: dict[str, Status] = field(default_factory=dict)
+    _statuses: Sequence[Status] | None = None
+    _instances: Sequence[Instance] | None = None
+
+    def statuses(self) -> Sequence[Status]:
+        if self._statuses is None:
+            self._statuses = tuple(self.by_address[address] for address in sorted(self.by_address))
+        return self._statuses
+
+    def instances(self) -> Sequence[Instance]:
+        if self._instances is None:
+            self._instances = tuple(passing(self.statuses()))
+        return self._instances
+
+    def update(self, address: str, status: Status | None) -> bool:
+        """Returns whether that is a change. After an outage, an instance is put again with only a new lease."""
+        before = self.by_address.get(address)
+        if status == before and _times(status) == _times(before):
+            return False
+        if status is None:
+            del self.by_address[address]
+        else:
+            self.by_address[address] = status
+        self._statuses = self._instances = None
+        return True
 
 
-class Catalog:
-    """Follows the cluster inside ``async with``, and keeps the last state through an outage.
+class Catalog(PersistentTask):
+    """The instances of one service or of all, kept up to date until the end of the ``async with`` block.
+
+    During an outage it keeps the last state. Afterwards, an instance whose lease has expired meanwhile gets up to 20
+    seconds to register again before it is dropped. One that fails, was stopped or was disabled is dropped at once.
+
+    Args:
+        name: follow only this service, which needs only the permissions for its keys.
+        probe: to share with other catalogs of the channel.
 
     Attributes:
         is_loaded: whether the services have been read. Before that, there seem to be none.
+
+    Raises:
+        ValueError: no service can have the name.
     """
 
-    def __init__(self, channel: Channel) -> None:
+    def __init__(self, channel: Channel, name: str = "", *, probe: Probe | None = None) -> None:
+        if name and not is_service_name(name):
+            raise ValueError(f"{name!r} cannot be the name of a service; use lower-case letters, digits and dashes")
+        super().__init__(channel, f"follow the service {name}" if name else "follow the services")
         self.is_loaded = False
-        self._clock = channel.reactor
-        self._listed = Mirror(channel, SERVICES, self._changed)
-        self._reported = Mirror(channel, STATUSES, self._changed)
+        folder = name.encode() + b"/" if name else b""
+        self._listed, self._reported = SERVICES + folder, STATUSES + folder
+        self._probe = probe or Probe(channel)
+        self._contact = Contact(channel)
+        self._entries = Entries(self._contact)
+        self._watch: MergedWatch | None = None
+        self._has_statuses = True
+        self._is_keeping = False  # instances whose leases have expired
+        self._revision = 0  # of the latest change
+        self._publishing: IDelayedCall | None = None
         self._services: dict[str, _Service] = {}
-        self._stale: set[str] = set()
+        self._emptied: dict[str, int] = {}  # the indexes of services without instances, lowest first
+        self._forgotten_index = 0  # the highest one that was removed from there
         self._index = 1
-        self._waiting: dict[str, DeferredGroup[None]] = {}  # by service
-
-    async def __aenter__(self) -> Self:
-        mirrors = [await self._listed.__aenter__()]
-        with suppress(PermissionDeniedError):
-            mirrors.append(await self._reported.__aenter__())
-        self.is_loaded = True
-        for mirror in mirrors:
-            for key, value in mirror.items():
-                self._changed(Change(as_bytes(key), value, mirror.revision, None))
-        self._refresh()
-        return self
-
-    async def __aexit__(self, *exception: object) -> None:
-        await self._reported.__aexit__()
-        await self._listed.__aexit__()
+        self._waiting_by_service: dict[str, DeferredGroup[None]] = {}
 
     @property
     def is_current(self) -> bool:
         """Whether it follows the cluster. If not, it has the last known state."""
-        return self._listed.is_current
+        return self._watch is not None and self._watch.is_connected and not self._contact.is_lost
+
+    @property
+    def has_statuses(self) -> bool:
+        """Whether it may read ``service-status/``. If not, it knows only passing instances."""
+        return self._has_statuses
 
     def names(self) -> list[str]:
         """The services that have instances in any state."""
@@ -71,60 +120,166 @@ class Catalog:
 
     def instances(self, service: str) -> Sequence[Instance]:
         """The passing instances of a service, sorted by address. It is the same object until the service changes."""
-        return self._services[service].instances if service in self._services else ()
+        return self._services[service].instances() if service in self._services else ()
 
     def statuses(self, service: str) -> Sequence[Status]:
         """All instances of a service, sorted by address. It is the same object until the service changes."""
-        return self._services[service].statuses if service in self._services else ()
+        return self._services[service].statuses() if service in self._services else ()
 
     def index(self, service: str) -> int:
-        """A number that grows with each change of a service; 0 while it has no instances."""
-        return self._services[service].index if service in self._services else 0
+        """A number that grows with each change of a service, also when its last instance goes; 0 if it is unknown."""
+        if service in self._services:
+            return self._services[service].index
+        return self._emptied.get(service, self._forgotten_index)
 
     @property
     def latest_index(self) -> int:
         """A number above 0 that grows with each change of any service. No service has a higher index."""
         return self._index
 
-    def when_changed(self, service: str = "") -> Deferred[None]:
-        """Fires after the next change of a service, or without a name, of any service. May be cancelled."""
-        group = self._waiting.setdefault(service, DeferredGroup())
+    @returns_deferred
+    async def when_changed(self, service: str = "", *, index: int | None = None) -> None:
+        """Fires after the next change of a service, or without a name, of any service. May be cancelled.
 
-        def forget(cancellation: Failure) -> Failure:
-            """Clients choose the names, so empty groups must not pile up."""
-            if not group and self._waiting.get(service) is group:
-                del self._waiting[service]
-            return cancellation
-
-        return group.add().addErrback(forget)
-
-    def _changed(self, change: Change) -> None:
-        if not self.is_loaded:
+        Args:
+            index: from :meth:`index`, or :attr:`latest_index` without a name. A change since then counts, too.
+        """
+        if index is not None and index != (self.index(service) if service else self._index):
             return
-        name = change.key.split(b"/")[1].decode(errors="replace")
-        entries = self._services.setdefault(name, _Service()).entries
-        entries.pop(change.key, None)
-        if change.value is not None:
-            try:
-                entries[change.key] = parse_entry(change.key, change.value)
-            except ValueError as error:
-                log_malformed(change.key, error)
-        if not self._stale:
-            self._clock.callLater(0, self._refresh)  # after the other changes of this transaction
-        self._stale.add(name)
+        group = self._waiting_by_service.setdefault(service, DeferredGroup())
+        try:
+            await group.add()
+        finally:
+            # Clients choose the names, so empty groups must not pile up.
+            if not group and self._waiting_by_service.get(service) is group:
+                del self._waiting_by_service[service]
 
-    def _refresh(self) -> None:
-        stale, self._stale = self._stale, set()
-        index = max(self._index + 1, self._listed.revision, self._reported.revision)
-        changed = []
-        for name in sorted(stale):
-            service = self._services[name]
-            statuses = tuple(statuses_of(service.entries))
-            if statuses != service.statuses:  # after an outage, an instance is put again with a new lease
-                service.statuses, service.instances = statuses, passing(statuses)
-                service.index = self._index = index
-                changed.append(name)
-            if not statuses:
-                del self._services[name]
-        for name in [*changed, ""] if changed else []:
-            self._waiting.pop(name, DeferredGroup[None]()).fire(None)
+    def spared(self) -> dict[bytes, Instance]:
+        """The instances that count even if their keys are missing, because of an outage. For ``tkv render``."""
+        return self._entries.spared()
+
+    # --- following the cluster ---------------------------------------------------------------------------------------
+
+    async def _attempt(self) -> None:
+        try:
+            await self._read()
+            prefixes = [self._listed, self._reported] if self._has_statuses else [self._listed]
+            with MergedWatch(self._channel, prefixes, self._revision, self._apply) as watch:
+                await self._follow(watch)
+        except CompactedError:  # or a backup was restored, which lacks the latest registrations
+            self._contact.interrupt()
+        except PermissionDeniedError:
+            if self._watch is None:  # otherwise the next attempt shows which permission was withdrawn
+                raise
+        finally:
+            self._watch = None
+
+    async def _read(self) -> None:
+        listed = RangeReader(self._channel, self._listed)
+        pairs = await _pairs_of(listed)
+        try:
+            pairs += await _pairs_of(RangeReader(self._channel, self._reported, listed.revision))
+        except PermissionDeniedError:
+            if self._has_statuses:
+                advice = "to see failing and disabled instances, grant the permission to read the prefix {prefix}"
+                _log.warn(advice, prefix=self._reported.decode())
+            self._has_statuses = False
+        else:
+            self._has_statuses = True
+        self._entries.replace(pairs)
+        self._revision = listed.revision
+        self._publish_soon()
+
+    async def _follow(self, watch: MergedWatch) -> None:
+        await watch.create()
+        self._watch = watch
+        self._contact.confirm(Answer(self._channel.reactor.seconds(), self._revision))
+        self.is_loaded = True
+        self._publish()
+        self._succeeded()
+        work = [watch.follow(), self._keep_contact(watch), *([] if self._has_statuses else [self._until_permitted()])]
+        await first_of(*map(Deferred.fromCoroutine, work))
+
+    async def _keep_contact(self, watch: MergedWatch) -> None:
+        while True:
+            answer = await self._probe.next_answer(self._listed)
+            if watch.is_connected:
+                self._contact.confirm(answer)
+                self._entries.expire()
+                self._log_grace()
+                self._publish_soon()
+
+    def _log_grace(self) -> None:
+        count = self._entries.kept_instances
+        if count and not self._is_keeping:
+            text = "after an outage, waiting up to {grace_s:g} s for instances to register again: {count}"
+            _log.info(text, grace_s=GRACE_S, count=count)
+        self._is_keeping = count > 0
+
+    async def _until_permitted(self) -> None:
+        start, end = prefix_range(self._reported)
+        while True:
+            await deferLater(self._channel.reactor, PERMISSION_CHECK_S)
+            try:
+                await self._channel.unary(RANGE, RangeRequest(key=start, range_end=end, count_only=True))
+            except KVError:
+                continue
+            return
+
+    def _apply(self, events: list[Event]) -> None:
+        for event in events:
+            if event.type == Event.DELETE:
+                self._entries.delete(event.kv.key)
+            else:
+                self._entries.put(event.kv)
+        self._revision = events[-1].kv.mod_revision
+        self._publish_soon()
+
+    async def _clean_up(self) -> None:
+        if self._publishing is not None and self._publishing.active():
+            self._publishing.cancel()
+
+    # --- publishing changes ------------------------------------------------------------------------------------------
+
+    def _publish_soon(self) -> None:
+        """Not at once, because a program that waits for the change may end the block, and so cancel our caller."""
+        if self._publishing is None or not self._publishing.active():
+            self._publishing = self._channel.reactor.callLater(0, self._publish)
+
+    def _publish(self) -> None:
+        changed = set()
+        for identity, status in self._entries.take_changes().items():
+            service = self._services.setdefault(identity.service, _Service())
+            if service.update(identity.address, status):
+                changed.add(identity.service)
+            if not service.by_address:
+                del self._services[identity.service]
+        if not changed:
+            return
+        # With the revision, an index is still valid after a restart of the program. A restored backup has a lower one.
+        self._index = max(self._index + 1, self._revision)
+        for name in changed:
+            self._set_index(name)
+        for group in [self._waiting_by_service.pop(name, None) for name in (*sorted(changed), "")]:
+            if group is not None:
+                group.fire(None)
+
+    def _set_index(self, name: str) -> None:
+        self._emptied.pop(name, None)
+        if name in self._services:
+            self._services[name].index = self._index
+            return
+        self._emptied[name] = self._index
+        if len(self._emptied) > MAX_EMPTY_SERVICES:
+            self._forgotten_index = self._emptied.pop(next(iter(self._emptied)))
+
+
+def _times(status: Status | None) -> list[datetime | None]:
+    """What comparing two statuses ignores."""
+    if status is None:
+        return []
+    return [each.since for each in (status.instance, status.maintenance, *status.checks) if each is not None]
+
+
+async def _pairs_of(reader: RangeReader) -> list[KeyValue]:
+    return [pair async for page in reader.pages() for pair in page]

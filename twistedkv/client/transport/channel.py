@@ -177,7 +177,7 @@ class Channel:
                 client,
                 (*metadata, *more),
                 error_of=partial(self._stream_error, client),
-                avoid_server=partial(self._avoid, client),
+                avoid_server=partial(self._abandon, client),
             )
 
         return await self._try_all(begin, True, self.reactor.seconds() + self.timeout_s)
@@ -225,6 +225,13 @@ class Channel:
             self._avoid(client)
         return error
 
+    def _abandon(self, client: GrpcClient) -> None:
+        """A stream on this connection has got no answer in time."""
+        self._avoid(client)
+        for link in self._links:
+            if link.client is client:
+                link.retire_if_silent()
+
     def _avoid(self, client: GrpcClient) -> None:
         """Make the next calls on another server, if ``client`` is the connection in use."""
         if self._links[self._current].client is client:
@@ -257,6 +264,8 @@ class Channel:
             nothing_done = has_done_nothing(known)
             if known.code in SERVER_FAILED or nothing_done:
                 self._use_next(link)
+            if known.code == Code.DEADLINE_EXCEEDED:
+                link.retire_if_silent()
             harmless = repeatable or isinstance(known, ConnectError)
             if not (nothing_done or (known.code == Code.UNAVAILABLE and harmless)):
                 raise known
@@ -363,6 +372,14 @@ class _ServerLink:
         self._retired = [each for each in (*self._retired, client) if each is not None and not each.is_lost]
         if client is not None:
             client.close_when_answered()
+
+    def retire_if_silent(self) -> None:
+        """After a call without an answer, give up a connection on which nothing else has arrived either.
+
+        TCP doubles its pauses while packets are lost, so a new connection works sooner when the network is back.
+        """
+        if self.client is not None and self.client.is_silent:
+            self.retire()
 
     async def _connect(self) -> None:
         result: GrpcClient | Failure

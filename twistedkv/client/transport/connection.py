@@ -28,6 +28,7 @@ if TYPE_CHECKING:
 CONNECT_TIMEOUT_S: Final = 10.0
 CALL_TIMEOUT_S: Final = 10.0
 _CLOSING_CHECK_S: Final = 0.1
+_SILENT_S: Final = 1.5
 _DOWNLOADS: Final = (SNAPSHOT.path, RANGE_STREAM.path)  # streams that end by themselves, and cannot be resumed
 
 
@@ -51,7 +52,7 @@ class GrpcClient(protocol.Protocol):
         self.is_lost = False  # the connection is closed
         self.lost_reason: BaseException | None = None
         self._closed: Deferred[None] = Deferred()  # fires after all calls have failed
-        self._last_data_s = 0.0  # when the server last sent anything
+        self._last_data_s = 0.0  # when the server last sent anything, or accepted the connection
         self._next_check: IDelayedCall | None = None  # of keep_alive()
         self._closing: IDelayedCall | None = None  # of close_when_answered()
         self._downloads: list[ClientStream] = []
@@ -65,6 +66,11 @@ class GrpcClient(protocol.Protocol):
     def has_answered(self) -> bool:
         """Whether the server has sent anything valid. Until then it may not have accepted our certificate."""
         return self._grpc.has_settings
+
+    @property
+    def is_silent(self) -> bool:
+        """Whether the server has sent nothing for a while. That only means something if a call has got no answer."""
+        return bool(self._reactor.seconds() - self._last_data_s >= _SILENT_S)
 
     # --- calls -------------------------------------------------------------------------------------------------------
 
@@ -110,7 +116,11 @@ class GrpcClient(protocol.Protocol):
         """Close the connection as soon as no unary call or download is in progress. Make no more calls on it."""
         if any(isinstance(each, UnaryCall) or each in self._downloads for each in self._grpc.streams.values()):
             self._closing = self._reactor.callLater(_CLOSING_CHECK_S, self.close_when_answered)
-        elif not self.is_lost:
+        elif self.is_lost:
+            return
+        elif self.is_silent:
+            self.abort()  # otherwise the kernel would deliver requests that were given up, perhaps after later ones
+        else:
             self.close()
 
     def when_lost(self) -> Deferred[None]:
@@ -148,6 +158,7 @@ class GrpcClient(protocol.Protocol):
         if self._endpoint.socket == "":
             self.transport.setTcpNoDelay(True)
         self.transport.registerProducer(self, True)
+        self._last_data_s = self._reactor.seconds()
         with self._write_batch:
             self._grpc.start(on_output=partial(self._write_batch.mark, self))
 

@@ -1,0 +1,115 @@
+"""The catalog of services for programs without an event loop."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Self, TypeVar
+
+from twisted.internet.defer import succeed
+
+from twistedkv.client.blocking.thread import LoopThread
+from twistedkv.client.client import Client
+from twistedkv.client.discovery.catalog import Catalog
+from twistedkv.client.kv.instances import Instance
+from twistedkv.client.kv.statuses import Status
+from twistedkv.errors import KVError
+
+T = TypeVar("T")
+
+
+class BlockingCatalog:
+    """The instances of one service or of all, always up to date, and kept through outages like a :class:`Catalog`.
+
+    It begins with a ``with`` block, or when it is first read, and then lasts as long as the process. A process that is
+    forked later reads the services again.
+
+    Args:
+        connect: returns the thread and the client of this process.
+        timeout_s: for the first read, if there was no ``with`` block.
+    """
+
+    def __init__(self, connect: Callable[[], tuple[LoopThread, Client]], name: str, timeout_s: float) -> None:
+        self._connect = connect
+        self._name = name
+        self._timeout_s = timeout_s
+        self._catalogs: dict[LoopThread, Catalog] = {}  # only that of this process is in use
+
+    def __repr__(self) -> str:
+        return f"<catalog of {self._name or 'all services'}>"
+
+    def __enter__(self) -> Self:
+        try:
+            self._begun(None)
+        except BaseException:
+            self.__exit__()
+            raise
+        return self
+
+    def __exit__(self, *exception: object) -> None:
+        thread, _ = self._connect()
+        catalog = self._catalogs.pop(thread, None)
+        if catalog is not None:
+            thread.run(catalog.__aexit__)
+
+    @property
+    def is_current(self) -> bool:
+        """Whether it follows the cluster. If not, it has the last known state, or none. Begins it, as a read does."""
+        try:
+            return self._read(lambda catalog: catalog.is_current)
+        except (KVError, TimeoutError):
+            return False
+
+    def names(self) -> list[str]:
+        """The services that have instances in any state."""
+        return self._read(Catalog.names)
+
+    def instances(self, service: str) -> Sequence[Instance]:
+        """The passing instances of a service, sorted by address."""
+        return self._read(lambda catalog: catalog.instances(service))
+
+    def statuses(self, service: str) -> Sequence[Status]:
+        """All instances of a service, sorted by address."""
+        return self._read(lambda catalog: catalog.statuses(service))
+
+    def index(self, service: str) -> int:
+        """A number that grows with each change of a service; 0 if it is unknown."""
+        return self._read(lambda catalog: catalog.index(service))
+
+    @property
+    def latest_index(self) -> int:
+        """A number above 0 that grows with each change of any service."""
+        return self._read(lambda catalog: catalog.latest_index)
+
+    def when_changed(self, service: str = "", timeout_s: float | None = None, *, index: int | None = None) -> None:
+        """Wait for the next change of a service, or without a name, of any service.
+
+        Args:
+            index: from :meth:`index`, or :attr:`latest_index` without a name. A change since then counts, too.
+
+        Raises:
+            TimeoutError: nothing has changed within ``timeout_s``.
+        """
+        thread, catalog = self._begun(self._timeout_s)
+        thread.run(lambda: catalog.when_changed(service, index=index), timeout_s)
+
+    def _read(self, read: Callable[[Catalog], T]) -> T:
+        thread, catalog = self._begun(self._timeout_s)
+        return thread.run(lambda: succeed(read(catalog)))
+
+    def _begun(self, timeout_s: float | None) -> tuple[LoopThread, Catalog]:
+        """The catalog of this process, after it has read the services."""
+        thread, client = self._connect()
+        catalog = self._catalogs.get(thread)
+        if catalog is None:  # of several threads, all get the first one's catalog
+            catalog = self._catalogs.setdefault(thread, client.catalog(self._name))
+        if not catalog.has_begun:
+            try:
+                thread.run(catalog.begin, timeout_s)
+            except TimeoutError:
+                if catalog.last_error is None:
+                    raise
+                raise catalog.last_error from None
+            except KVError:  # the next read tries again
+                self._catalogs.pop(thread, None)
+                raise
+        return thread, catalog

@@ -1,0 +1,149 @@
+"""Tells a reader of services when a lease may have expired only because of an outage.
+
+The reader cannot see the network of the registrations, so it takes its own outages for theirs. A watch alone does not
+show them: a connection whose packets were dropped for a while delivers its events late, without any error.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from math import inf
+from typing import Final
+
+from twisted.internet.defer import Deferred
+from twisted.internet.task import deferLater
+from twisted.python.failure import Failure
+
+from twistedkv.client.transport.channel import Channel
+from twistedkv.client.transport.retry import LASTING
+from twistedkv.errors import KVError
+from twistedkv.pb.methods import RANGE
+from twistedkv.pb.rpc_pb2 import RangeRequest
+from twistedkv.waiting.deferreds import DeferredGroup
+
+PROBE_INTERVAL_S: Final = 1.0
+_PROBE_TIMEOUT_S: Final = 2.0  # the channel then gives up the silent connection, and the watches resume on another one
+
+OUTAGE_S: Final = 3.0
+"""A longer time between two answers is an outage. Changing to another server takes less."""
+
+GRACE_S: Final = 20.0
+"""How long registrations get to return. One of an older release may need 16 s to give up its connection, and 2 more."""
+
+_GRACE_PER_OUTAGE: Final = 3  # after a short outage they return sooner, because their pauses have not grown much
+
+
+@dataclass(frozen=True, slots=True)
+class Answer:
+    """A server has answered a request that was sent at ``asked_s``."""
+
+    asked_s: float
+    revision: int
+
+
+class Probe:
+    """Asks a server once a second while anybody waits for an answer. Several readers can share one.
+
+    It reads a key. Servers refuse such frequent pings, and etcd does not answer all requests for a watch's progress.
+    """
+
+    def __init__(self, channel: Channel) -> None:
+        self._channel = channel
+        self._waiting = DeferredGroup[Answer]()
+        self._asking: Deferred[None] | None = None
+
+    async def next_answer(self, key: bytes) -> Answer:
+        """Wait for the next answer, through any outage. The caller must be allowed to read ``key``.
+
+        Raises:
+            KVError: the server refuses the request.
+        """
+        answer = self._waiting.add()
+        if self._asking is None:
+            self._asking = Deferred.fromCoroutine(self._ask(key)).addBoth(self._ended)
+        try:
+            return await answer
+        finally:
+            if self._asking is not None and not self._waiting:
+                self._asking.cancel()
+
+    async def _ask(self, key: bytes) -> Answer:
+        clock = self._channel.reactor
+        request = RangeRequest(key=key, count_only=True, serializable=True)  # a watch ends if there is no leader
+        pause_s = PROBE_INTERVAL_S
+        while True:
+            await deferLater(clock, pause_s)
+            asked_s = clock.seconds()
+            try:
+                response = await self._channel.unary(RANGE, request, _PROBE_TIMEOUT_S)
+            except KVError as error:
+                if error.code in LASTING:
+                    raise
+                pause_s = max(0.0, asked_s + PROBE_INTERVAL_S - clock.seconds())
+            else:
+                return Answer(asked_s, response.header.revision)
+
+    def _ended(self, result: Answer | Failure) -> None:
+        self._asking = None
+        self._waiting.fire(result)
+
+
+@dataclass(eq=False, slots=True)
+class Outage:
+    """One outage. Its fields are set when it ends.
+
+    Attributes:
+        grace_ends_s: on the scale of :attr:`Contact.connected_s`.
+        last_revision: of the cluster at the end.
+    """
+
+    grace_ends_s: float = inf
+    last_revision: int | None = None
+
+
+class Contact:
+    """The outages of one reader.
+
+    Attributes:
+        connected_s: the total time in contact. A grace period runs on this scale. So it pauses during another outage,
+            and still ends if the network keeps coming and going.
+    """
+
+    def __init__(self, channel: Channel) -> None:
+        self._channel = channel
+        self.connected_s = 0.0
+        self._confirmed_s: float | None = None  # None before the first answer
+        self._ended = Outage(grace_ends_s=0.0)  # the latest one that has ended
+        self._next = Outage()
+
+    @property
+    def is_lost(self) -> bool:
+        """Whether an outage goes on. It reads the clock, so it is right at once after the program was suspended."""
+        return self._silence_s() > OUTAGE_S
+
+    @property
+    def outage(self) -> Outage | None:
+        """The outage that may be the reason if a lease expires now."""
+        if self.is_lost:
+            return self._next
+        return self._ended if self.connected_s < self._ended.grace_ends_s else None
+
+    def confirm(self, answer: Answer) -> None:
+        """A server has answered, and the reader's watches work."""
+        if self.is_lost:
+            self.connected_s += PROBE_INTERVAL_S  # a network that only ever passes single requests counts, too
+            grace_s = min(_GRACE_PER_OUTAGE * self._silence_s(), GRACE_S)
+            self._next.grace_ends_s = max(self.connected_s + grace_s, self._ended.grace_ends_s)
+            self._next.last_revision = answer.revision
+            self._ended, self._next = self._next, Outage()
+        elif self._confirmed_s is not None:
+            self.connected_s += max(0.0, answer.asked_s - self._confirmed_s)
+        self._confirmed_s = answer.asked_s
+
+    def interrupt(self) -> None:
+        """Count a long outage, however short it was."""
+        if self._confirmed_s is not None:
+            self._confirmed_s = -inf
+
+    def _silence_s(self) -> float:
+        return 0.0 if self._confirmed_s is None else float(self._channel.reactor.seconds() - self._confirmed_s)

@@ -1,0 +1,111 @@
+"""Several watches whose events are passed on in the order of their revisions."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Final, Self
+
+from twisted.internet.defer import Deferred
+from twisted.internet.interfaces import IDelayedCall
+
+from twistedkv.client.kv.watcher import Watcher, cancel_error
+from twistedkv.client.transport.channel import Channel
+from twistedkv.pb.keys import prefix_range
+from twistedkv.pb.kv_pb2 import Event
+from twistedkv.pb.rpc_pb2 import WatchCreateRequest
+from twistedkv.waiting.deferreds import first_of
+
+MAX_HOLD_S: Final = 0.5  # etcd's gRPC proxy does not answer a request for progress, nor etcd while it catches up
+MAX_HELD_EVENTS: Final = 100_000
+
+
+class MergedWatch:
+    """Watches prefixes until the end of the ``with`` block. A transaction that changes several appears as a whole.
+
+    An event is held until the other watches have reached its revision; they are asked for their progress.
+
+    Args:
+        revision: the events begin after this one.
+        on_events: gets the events of one or more whole revisions.
+    """
+
+    def __init__(
+        self, channel: Channel, prefixes: Sequence[bytes], revision: int, on_events: Callable[[list[Event]], None]
+    ) -> None:
+        self._clock = channel.reactor
+        self._on_events = on_events
+        self._watchers = [
+            Watcher(channel, WatchCreateRequest(key=start, range_end=end, start_revision=revision + 1))
+            for start, end in map(prefix_range, prefixes)
+        ]
+        self._held: list[Event] = []
+        self._asked: set[Watcher] = set()  # for their progress, without a response since then
+        self._timer: IDelayedCall | None = None  # runs while events are held
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *exception: object) -> None:
+        self._stop_timer()
+        for watcher in self._watchers:
+            watcher.cancel()
+
+    @property
+    def is_connected(self) -> bool:
+        """Whether all watches are."""
+        return all(watcher.is_connected for watcher in self._watchers)
+
+    async def create(self) -> None:
+        """Wait until the server has created the watches. Raises what a :class:`Watcher` raises, or its refusal."""
+        for watcher in self._watchers:
+            response = await anext(watcher)
+            if response.canceled:
+                raise cancel_error(response)
+
+    async def follow(self) -> None:
+        """Pass on events until a watch fails. Raises like :meth:`create`."""
+        await first_of(*(Deferred.fromCoroutine(self._follow(watcher)) for watcher in self._watchers))
+
+    async def _follow(self, watcher: Watcher) -> None:
+        async for response in watcher:
+            if response.canceled:
+                raise cancel_error(response)
+            self._asked.discard(watcher)
+            self._held.extend(response.events)
+            if len(self._held) > MAX_HELD_EVENTS:
+                self._release_all()
+            self._release(min(each.next_revision for each in self._watchers))
+            self._ask_for_progress()
+
+    def _release(self, end_revision: int) -> None:
+        ready = [event for event in self._held if event.kv.mod_revision < end_revision]
+        if ready:
+            self._held = [event for event in self._held if event.kv.mod_revision >= end_revision]
+            self._stop_timer()
+            self._on_events(sorted(ready, key=lambda event: event.kv.mod_revision))
+
+    def _release_all(self) -> None:
+        self._release(max(each.next_revision for each in self._watchers))
+
+    def _ask_for_progress(self) -> None:
+        if not self._held:
+            return
+        if self._timer is None:
+            self._timer = self._clock.callLater(MAX_HOLD_S, self._waited, self.is_connected)
+        newest = max(each.next_revision for each in self._watchers)
+        for watcher in self._watchers:
+            if watcher.next_revision < newest and watcher not in self._asked:
+                self._asked.add(watcher)
+                watcher.request_progress()
+
+    def _waited(self, was_connected: bool) -> None:
+        self._timer = None
+        self._asked.clear()
+        if was_connected and self.is_connected:  # a watch that resumes may still bring earlier events
+            self._release_all()
+        self._ask_for_progress()
+
+    def _stop_timer(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
