@@ -24,7 +24,7 @@ class Relay:
         self._listener = socket.create_server(("127.0.0.1", 0))
         self.port: int = self._listener.getsockname()[1]
         self._links: list[_Link] = []
-        self._is_frozen = False
+        self._is_frozen = self._refuses = False
         self._thread = Thread(target=self._accept, daemon=True)
         self._thread.start()
 
@@ -38,9 +38,15 @@ class Relay:
         self._is_frozen = True
         self.freeze_connections()
 
+    def refuse(self) -> None:
+        """End all connections, and each new one at once."""
+        self._refuses = True
+        while self._links:
+            self._links.pop().close()
+
     def thaw(self) -> None:
         """Forward everything again."""
-        self._is_frozen = False
+        self._is_frozen = self._refuses = False
         for link in self._links:
             link.hangs_at = None
             link.flows.set()
@@ -62,6 +68,9 @@ class Relay:
         with suppress(OSError):  # it is closed
             while True:
                 client, _ = self._listener.accept()
+                if self._refuses:
+                    client.close()
+                    continue
                 server = socket.socket(socket.AF_UNIX if isinstance(self.target, str) else socket.AF_INET)
                 server.connect(self.target)
                 self._links.append(_Link(client, server, self._is_frozen))

@@ -1,0 +1,177 @@
+"""When ``tkv render --watch`` writes its file, and which instances it has."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from itertools import pairwise
+from pathlib import Path
+from queue import SimpleQueue
+from typing import Any, cast
+
+from twisted.internet.defer import Deferred
+from twisted.internet.threads import blockingCallFromThread
+
+from tests.support.readers import ReaderCase
+from twistedkv.cli.failures import CommandError
+from twistedkv.cli.services import following, rerender
+from twistedkv.cli.services.output import Output
+from twistedkv.cli.services.templates import Template
+from twistedkv.client.concurrency.checks import in_thread
+from twistedkv.client.discovery.contact import GRACE_S
+from twistedkv.reactor import Reactor
+
+WEB = '{{ service("web") | map(attribute="port") | join(" ") }}'
+ALL = '{{ services().web | map(attribute="port") | join(" ") }}'
+
+
+class RerenderTests(ReaderCase):
+    """The template's thread and the reactor take turns, so no time passes while the thread runs."""
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.written: list[str] = []
+        self.attempts_s: list[float] = []
+        self.refuses = False
+        self.path = Path("output")
+        self._thread_runs = False
+        self._from_thread: SimpleQueue[Callable[[], None]] = SimpleQueue()
+        self.cluster.reactor.callFromThread = lambda call, *args: self._from_thread.put(lambda: call(*args))  # type: ignore[attr-defined]
+        self.patch(rerender, "in_thread", self._in_thread)
+        self.patch(rerender, "blockingCallFromThread", self._block)
+        for module in (rerender, following):
+            self.patch(module, "say", lambda _: None)
+        self.register(1, 2, 3)
+
+    def _in_thread(self, reactor: Reactor, function: Callable[[], bytes]) -> Deferred[bytes]:
+        self._thread_runs = True
+        return in_thread(reactor, function)
+
+    def _block(self, reactor: Any, begin: Callable[[], Deferred[object]]) -> object:
+        def resume(result: object) -> object:
+            self._thread_runs = True
+            return result
+
+        return blockingCallFromThread(reactor, lambda: begin().addBoth(resume))
+
+    def advance(self, seconds: float) -> None:
+        for _ in range(round(seconds / 0.05)):
+            self.cluster.advance(0.05)
+            while self._thread_runs:
+                call = self._from_thread.get(timeout=60)
+                self._thread_runs = False
+                call()
+                self.cluster.pump()
+
+    async def write(self, content: bytes) -> bool:
+        """Stands for the file."""
+        self.attempts_s.append(self.cluster.reactor.seconds())
+        if self.refuses:
+            raise CommandError("the check has failed")
+        is_new = self.written[-1:] != [content.decode()]
+        self.written += [content.decode()] if is_new else []
+        return is_new
+
+    def template(self, text: str) -> Template:
+        path = Path(self.mktemp())
+        path.write_text(text)
+        return Template(path)
+
+    def follow(self, text: str, settle_s: float = 0.25) -> None:
+        running = self.background(rerender.follow(self.channel(), self.template(text), cast(Output, self), settle_s))
+        self.advance(1)
+        self.assertNoResult(running)
+
+    def test_maintenance(self) -> None:
+        """A disabled instance is left out although it has a key, also if the file is written only once."""
+        self.disable(1)
+        once = self.begin(rerender.render_once(self.channel(), self.template(WEB)))
+        self.advance(0.1)
+        self.assertEqual(self.successResultOf(once), b"2 3")
+        self.follow(WEB, settle_s=10)
+        self.disable(2)
+        self.advance(0.5)
+        self.assertEqual(self.written, ["2 3", "3"])
+
+    def test_only_departures_hurry(self) -> None:
+        """New instances and keys wait for ``--settle``. An instance that leaves does not."""
+        self.follow(WEB + ' {{ key("k", "-") }}', settle_s=10)
+        self.register(4)
+        self.put("k", "new")
+        self.advance(5)
+        self.leave(1)
+        self.advance(0.5)
+        self.assertEqual(self.written, ["1 2 3 -", "2 3 4 new"])
+
+    def test_constant_change(self) -> None:
+        """While another service keeps changing, an instance is out within a second, and attempts are spaced."""
+        self.follow(ALL, settle_s=0)
+        for step in range(1, 100):
+            self.put("services/other/1", f"10.0.0.2:{step}")
+            if step == 79:
+                self.leave(1)
+            self.advance(0.05)
+        self.assertEqual(self.written, ["1 2 3", "2 3"])
+        self.assertGreater(min(later - earlier for earlier, later in pairwise(self.attempts_s)), 0.7)
+
+    def test_pause_after_failure(self) -> None:
+        """An instance that leaves ends the pause after a failed attempt, but causes only one attempt."""
+        self.refuses = True
+        self.follow(WEB, settle_s=10)
+        self.advance(16)
+        before = len(self.attempts_s)
+        self.leave(1)
+        self.advance(5)
+        self.refuses = False
+        self.leave(2)
+        self.advance(0.5)
+        self.assertEqual((self.written, len(self.attempts_s) - before), (["3"], 2))
+
+    def check_outage(self, text: str, cut: Callable[[], None]) -> None:
+        self.follow(text)
+        cut()
+        self.put("services/web/malformed", "{")
+        self.advance(20)
+        self.expire(1, 2, 3)
+        self.cluster.down.clear()
+        self.cluster.silent.clear()
+        self.advance(10)
+        self.register(1, 2)
+        self.advance(1)
+        self.leave(2)
+        self.advance(1)
+        self.assertEqual(self.written, ["1 2 3", "1 3"])
+        self.advance(GRACE_S)
+        self.assertEqual(self.written, ["1 2 3", "1 3", "1"])
+
+    def test_outage(self) -> None:
+        """After an outage, the file loses an instance only when it stops, or has not returned in time."""
+        self.check_outage(WEB, lambda: self.cluster.stop(1))
+
+    def test_silent_outage(self) -> None:
+        """The same holds if packets are dropped, and for ``services()``."""
+        self.check_outage(ALL, lambda: self.cluster.silent.add(1))
+
+    def test_reading_before_watch(self) -> None:
+        """An attempt that gets its keys after an outage, before the watches have resumed, keeps the instances."""
+        self.follow(WEB + '{{ key("k", "") }}')
+        self.put("k", "!")
+        self.advance(0.1)
+        self.cluster.stop(1)
+        for _ in range(5):  # with several phases between the attempts of the two
+            self.advance(7.3)
+            self.expire(1)
+            self.cluster.down.clear()
+            self.advance(3)
+            self.register(1)
+            self.put("k", "!")
+            self.advance(0.1)
+            self.cluster.stop(1)
+        self.assertEqual(self.written, ["1 2 3", "1 2 3!"])
+
+    def test_unused_service(self) -> None:
+        """A service that the template no longer asks for is not watched any more."""
+        self.follow('{{ service(key("name", "web")) | length }}')
+        streams = self.member.hub.streams
+        self.put("name", "db")
+        self.advance(1)
+        self.assertEqual((self.written, self.member.hub.streams), (["3", "0"], streams))
