@@ -146,7 +146,7 @@ class _Rendering:
         if name not in self.found:
             folder = name.encode() + b"/" if name else b""
             pairs = self._read(SERVICES + folder, True)
-            catalog = self._catalogs and self._wait_for(partial(self._catalogs.open, name))
+            catalog = None if self._catalogs is None else self._wait_for(partial(self._catalogs.open, name))
             if catalog is None or catalog.has_statuses:
                 pairs = pairs | self._maintenance(folder)
             # Only after the keys were read, because an outage may have begun while we waited for them.
@@ -163,8 +163,11 @@ class _Rendering:
         return {}
 
     def _wait_for(self, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
-        result: Any = blockingCallFromThread(self._reactor, lambda: Deferred.fromCoroutine(work()))
-        return result  # type: ignore[no-any-return]
+        def begin() -> Any:
+            return Deferred.fromCoroutine(work())
+
+        result: T = blockingCallFromThread(self._reactor, begin)
+        return result
 
 
 async def _spared_by(catalog: Catalog) -> dict[bytes, Instance]:

@@ -34,10 +34,10 @@ class MergedWatch:
     ) -> None:
         self._clock = channel.reactor
         self._on_events = on_events
-        self._watchers = [
-            Watcher(channel, WatchCreateRequest(key=start, range_end=end, start_revision=revision + 1))
-            for start, end in map(prefix_range, prefixes)
-        ]
+        self._watchers: list[Watcher] = []
+        for start, end in map(prefix_range, prefixes):
+            request = WatchCreateRequest(key=start, range_end=end, start_revision=revision + 1)
+            self._watchers.append(Watcher(channel, request, is_quiet=bool(self._watchers)))
         self._held: list[Event] = []
         self._asked: set[Watcher] = set()  # for their progress, without a response since then
         self._timer: IDelayedCall | None = None  # runs while events are held

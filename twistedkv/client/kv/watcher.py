@@ -10,7 +10,7 @@ from typing import Any, Final, TypeVar
 
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.task import deferLater
-from twisted.logger import Logger
+from twisted.logger import Logger, LogPublisher
 
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.retry import WRONG_SERVER, is_transient
@@ -32,6 +32,7 @@ _LONGEST_PAUSE_S: Final = 1.0
 _REASON: Final = "rpc error: code = "  # some versions of etcd put a whole gRPC status into cancel_reason
 
 _log = Logger()
+_no_log = Logger(observer=LogPublisher())
 
 
 class Watcher:
@@ -49,9 +50,13 @@ class Watcher:
     - :class:`ConnectError` if no server could be reached at the start, and :class:`NotForLearnerError` if only
       learners were. Later, the watch tries again until it succeeds, or a server says that its certificate was revoked;
     - another :class:`KVError` if the server refuses the call.
+
+    Args:
+        is_quiet: do not log outages, because another watch of the caller does.
     """
 
-    def __init__(self, channel: Channel, request: WatchCreateRequest) -> None:
+    def __init__(self, channel: Channel, request: WatchCreateRequest, *, is_quiet: bool = False) -> None:
+        self._log = _no_log if is_quiet else _log
         self._channel = channel
         self._request = WatchCreateRequest()
         self._request.CopyFrom(request)
@@ -181,12 +186,12 @@ class Watcher:
             self._stream = None
         self._fragments = None
         if self._pause_s and not self._has_warned:  # not if the first attempt to resume succeeds
-            _log.warn("cannot watch {key!r}, trying again: {reason}", key=self._request.key, reason=reason)
+            self._log.warn("cannot watch {key!r}, trying again: {reason}", key=self._request.key, reason=reason)
             self._has_warned, self._last_reason = True, reason
         self._pause_s = min(2 * self._pause_s or _FIRST_PAUSE_S, _LONGEST_PAUSE_S)
         if reason != self._last_reason:
             key = self._request.key.decode(errors="backslashreplace")
-            _log.info("resuming the watch of {key!r}: {reason}", key=key, reason=reason)
+            self._log.info("resuming the watch of {key!r}: {reason}", key=key, reason=reason)
             self._last_reason = reason
 
     def _receive(self, response: WatchResponse) -> WatchResponse | None:
@@ -202,7 +207,7 @@ class Watcher:
             return None
         self._fragments = None
         if self._has_warned:
-            _log.info("the watch of {key!r} works again", key=self._request.key)
+            self._log.info("the watch of {key!r} works again", key=self._request.key)
         self._pause_s, self._last_reason, self._has_warned = 0.0, "", False
         self._newest = max(self._newest, response.header.revision)
         request = self._request
