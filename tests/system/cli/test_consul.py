@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
@@ -100,15 +99,7 @@ class ClientTests(ServeCase):
         def expect(*instances: Instance) -> None:
             expected = {f"http://{each.address}" for each in instances}
             until(f"Traefik has {expected}", lambda: urls(polling) == expected)
-
-            def has_watched() -> bool:
-                """Traefik drops a notification that arrives while it is reading, so this causes further ones."""
-                if urls(watching) == expected:
-                    return True
-                self.change(registered(Instance("other", f"{HOST}:1"), CheckResult("noise", True, os.urandom(4).hex())))
-                return False
-
-            until(f"the Traefik that watches has {expected}", has_watched)
+            until(f"the Traefik that watches has {expected}", lambda: urls(watching) == expected)
 
         self.change(registered(self.a, WELL), registered(self.b), registered(self.c, WELL))
         expect(self.a, self.b, self.c)
@@ -198,6 +189,7 @@ _ONLY_HERE: Final = {
     "ExposedPort": "later releases of Consul have it",
     "x-consul-default-acl-policy": "later releases of Consul have it",
     "x-consul-query-backend": "later releases of Consul have it",
+    "x-content-type-options": "all answers of serve have it",
     "age": "Consul has it only for a HIT",
 }
 _OF_THE_TRANSPORT: Final = ("date", "server", "content-length", "transfer-encoding")

@@ -1,12 +1,19 @@
-"""``tkv service serve`` refuses with one line what it cannot do."""
+"""``tkv service serve`` refuses with one line what it cannot do, and has room for many clients."""
 
 from __future__ import annotations
 
+import json
 import socket
+import subprocess
+import sys
+from http.client import HTTPConnection
+from typing import Any
 
 from tests.support.clients.twistedkvctl import CommandCase
-from tests.support.servers.processes import TwistedkvProcess, free_ports
+from tests.support.servers.cluster import until
+from tests.support.servers.processes import HANG_S, TwistedkvProcess, free_ports
 from twistedkv.cli.failures import Status
+from twistedkv.client.kv.instances import Instance
 
 
 class RefusalTests(CommandCase):
@@ -26,3 +33,56 @@ class RefusalTests(CommandCase):
         for command in ("user add root:r", "user grant-role root root", "user add guest:g", "auth enable"):
             self.tkv(*command.split())
         self.assertIn("permission", self.refusal("service", "serve", "--dns=:0", "--user=guest:g"))
+
+
+class ConnectionTests(CommandCase):
+    def setUp(self) -> None:
+        super().setUp()
+        (self.server,) = self.start(TwistedkvProcess, plaintext=True)
+        (self.port,) = free_ports(1)
+
+    def serve(self, soft_limit: int, hard_limit: int) -> HTTPConnection:
+        """Returns a connection that it has answered."""
+        limited = f'ulimit -S -n {soft_limit} && ulimit -H -n {hard_limit} && exec "$@"'
+        command = [sys.executable, "-m", "twistedkv.cli", "service", "serve", f"--http=:{self.port}"]
+        log = self.enterContext(self.path("log").open("wb"))
+        process = subprocess.Popen(["sh", "-c", limited, "sh", *command], env=self.environment(), stderr=log)
+        self.enterContext(process)
+        self.addCleanup(process.kill)
+        until("it serves", lambda: "serving" in self.path("log").read_text())
+        connection = self.connect()
+        self.get(connection, "/health")
+        return connection
+
+    def connect(self) -> HTTPConnection:
+        connection = HTTPConnection("127.0.0.1", self.port, timeout=HANG_S)
+        self.addCleanup(connection.close)
+        return connection
+
+    def get(self, connection: HTTPConnection, path: str) -> Any:
+        connection.request("GET", path)
+        return json.load(connection.getresponse())
+
+    def test_limit(self) -> None:
+        """It raises its limit of open files. Near the hard limit it refuses clients, says so once, and goes on."""
+        first, others = self.serve(100, 200), []
+        with self.assertRaises(ConnectionError):
+            for _ in range(200):
+                others.append(self.connect())
+                self.get(others[-1], "/health")
+        self.assertIn(len(others), range(101, 150))
+        self.assertRaises(ConnectionError, self.get, self.connect(), "/health")
+        self.assertEqual(self.path("log").read_text().count("open files"), 1)
+        self.assertEqual(self.get(first, "/services"), {})
+        first.close()
+        until("there is room again", lambda: self.get(self.connect(), "/services") == {})
+
+    def test_large_bodies(self) -> None:
+        """They arrive whole and one after the other, while another client does not read its own."""
+        meta = {f"m{number}": "x" * 500 for number in range(60)}
+        instances = [Instance("web", f"127.0.0.1:{port}", meta=meta) for port in range(1, 41)]
+        self.put_all({each.key.decode(): each.encoded() for each in instances})
+        connection = self.serve(200, 200)
+        self.connect().request("GET", "/instances")
+        self.assertEqual(len(self.get(connection, "/instances")["instances"]), 40)
+        self.assertEqual(len(self.get(connection, "/v1/health/service/web")), 40)

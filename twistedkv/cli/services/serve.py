@@ -6,7 +6,7 @@ import re
 from contextlib import ExitStack, suppress
 from functools import partial
 from ipaddress import ip_address
-from typing import Any
+from typing import Any, Final
 
 import click
 from twisted.internet.defer import Deferred
@@ -17,10 +17,13 @@ from twistedkv.cli.failures import CommandError, Status
 from twistedkv.cli.programs import SignalInbox, run_until
 from twistedkv.cli.services.consul.resource import datacenter_option
 from twistedkv.cli.services.following import log_to_terminal, say
+from twistedkv.cli.services.serving.connections import LimitedFactory, reserve_descriptors
 from twistedkv.cli.services.web import CatalogSite
 from twistedkv.cli.session import connected
 from twistedkv.client.discovery.catalog import Catalog
 from twistedkv.client.transport.channel import Channel
+
+_BACKLOG: Final = 1024  # all clients come back at once after a restart
 
 
 def _listen_address(_: click.Context, __: click.Parameter, text: str | None) -> tuple[str, int] | None:
@@ -60,6 +63,7 @@ async def serve(
     log_to_terminal()
     reactor: Any = channel.reactor  # Twisted's annotations of ports and factories are too narrow
     catalog = Catalog(channel)
+    limits = reserve_descriptors()
 
     def shown(host: str, port: int) -> str:
         return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
@@ -68,12 +72,14 @@ async def serve(
         try:
             if dns:
                 responder = Responder(catalog, domain, reactor, partial(look_up_in_thread, reactor))
-                tcp = reactor.listenTCP(dns[1], TCPResponder.factory_for(responder), interface=dns[0])
+                factory = LimitedFactory(TCPResponder.factory_for(responder, reactor), limits.dns, "DNS")
+                tcp = reactor.listenTCP(dns[1], factory, _BACKLOG, dns[0])
                 ports.callback(tcp.stopListening)
                 dns = (dns[0], tcp.getHost().port)
                 ports.callback(reactor.listenUDP(dns[1], UDPResponder(responder), dns[0]).stopListening)
             if http:
-                web = reactor.listenTCP(http[1], CatalogSite(catalog, reactor, datacenter), 1024, http[0])
+                factory = LimitedFactory(CatalogSite(catalog, reactor, datacenter), limits.http, "HTTP")
+                web = reactor.listenTCP(http[1], factory, _BACKLOG, http[0])
                 ports.callback(web.stopListening)
                 http = (http[0], web.getHost().port)
         except CannotListenError as error:

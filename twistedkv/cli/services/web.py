@@ -2,30 +2,29 @@
 
 from __future__ import annotations
 
-import json
-from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, replace
+from functools import lru_cache
 from io import BytesIO
 from ipaddress import ip_address
 from typing import Any, Final
 from urllib.parse import parse_qs, urlsplit
 
 import orjson
-from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.interfaces import IReactorTime
-from twisted.internet.task import deferLater
 from twisted.web.resource import Resource
-from twisted.web.server import NOT_DONE_YET, Request, Site
+from twisted.web.server import Request, Site
 
 from twistedkv.cli.services.consul.resource import DEFAULT_DATACENTER, ConsulAPI
+from twistedkv.cli.services.serving.blocking import MAX_WAIT_S, BlockingQueries
+from twistedkv.cli.services.serving.replies import IDLE_S, reply
 from twistedkv.client.discovery.catalog import Catalog
 from twistedkv.client.kv.instances import Instance
 from twistedkv.client.kv.statuses import State, Status, time_text
 from twistedkv.gocompat.durations import parse_duration_s
-from twistedkv.waiting.deferreds import first_of
 
-MAX_WAIT_S: Final = 600.0
-_IDLE_S: Final = 120  # longer than the time between two questions of Prometheus
+MAX_ENCODED_LISTS: Final = 16
+
 _LABEL: Final = "__meta_twistedkv_"
 _PATHS: Final = "/services, /services/NAME, /instances, /prometheus and /health"
 
@@ -55,7 +54,7 @@ class CatalogSite(Site):
     """Serves a catalog, without a log of requests."""
 
     def __init__(self, catalog: Catalog, clock: IReactorTime, datacenter: str = DEFAULT_DATACENTER) -> None:
-        super().__init__(_Routes(catalog, clock), _Bodiless, timeout=_IDLE_S, reactor=clock)
+        super().__init__(_Routes(catalog, clock), _Bodiless, timeout=IDLE_S, reactor=clock)
         self._consul = ConsulAPI(catalog, clock, datacenter)
 
     def getResourceFor(self, request: Any) -> Any:
@@ -88,8 +87,8 @@ def _may_be_rebound(request: Request) -> bool:
 
     Other clients may use any name, such as an alias in ``/etc/hosts``.
     """
-    is_browser = (request.getHeader("User-Agent") or "").startswith("Mozilla/")
-    has_language = request.getHeader("Accept-Language") not in (None, "*")  # a script may replace User-Agent
+    is_browser = (request.getHeader(b"User-Agent") or b"").startswith(b"Mozilla/")
+    has_language = request.getHeader(b"Accept-Language") not in (None, b"*")  # a script may replace User-Agent
     if not (is_browser or has_language):
         return False
     local: Any = request.getHost()
@@ -105,18 +104,36 @@ def _may_be_rebound(request: Request) -> bool:
 
 
 @dataclass(frozen=True, slots=True)
-class _Query:
-    """The parameters of a request.
+class _Selection:
+    """The instances that a client asks for.
 
     Attributes:
+        service: empty for all services.
         tags: an instance must have all of them.
         states: an instance must be in one of them. If empty, it must be passing, and is described without its state.
-        index: what the client has; -1 if it does not want to wait.
     """
 
     service: str
     tags: frozenset[str]
     states: frozenset[State]
+
+    def in_state(self, statuses: Iterable[Status]) -> list[Status]:
+        states = self.states or {State.PASSING}
+        return [each for each in statuses if each.state in states]
+
+    def among(self, statuses: Iterable[Status]) -> list[Status]:
+        return [each for each in self.in_state(statuses) if self.tags.issubset(each.instance.tags)]
+
+
+@dataclass(frozen=True, slots=True)
+class _Query:
+    """The parameters of a request.
+
+    Attributes:
+        index: what the client has; -1 if it does not want to wait.
+    """
+
+    selection: _Selection
     index: int
     wait_s: float
 
@@ -137,14 +154,20 @@ class _Query:
         except ValueError:
             raise ValueError("index must be a number, and wait a duration such as 30s") from None
         tags = frozenset(filter(None, values.get("tag", ())))
-        return cls(last.get("service", "").lower(), tags, states, index, min(max(wait_s, 0), MAX_WAIT_S))
+        return cls(_Selection(last.get("service", "").lower(), tags, states), index, min(wait_s, MAX_WAIT_S))
 
-    def in_state(self, statuses: Iterable[Status]) -> list[Status]:
-        states = self.states or {State.PASSING}
-        return [each for each in statuses if each.state in states]
 
-    def selected(self, statuses: Iterable[Status]) -> list[Status]:
-        return [each for each in self.in_state(statuses) if self.tags.issubset(each.instance.tags)]
+@dataclass(frozen=True, slots=True)
+class _Encoded:
+    """One state of a selection.
+
+    Attributes:
+        instances: their JSON. A change that leaves it as it is, such as new output of a check, ends no long poll.
+        body: the same with the index.
+    """
+
+    instances: bytes
+    body: bytes
 
 
 class _Routes(Resource):
@@ -154,8 +177,13 @@ class _Routes(Resource):
         super().__init__()
         self._catalog = catalog
         self._clock = clock
+        self._encoded_at = lru_cache(MAX_ENCODED_LISTS)(self._encode)
+        self._polls = BlockingQueries[_Selection](catalog, clock, lambda each: self._encoded(each).instances)
 
-    def render_GET(self, request: Request) -> bytes | int:
+    def render_GET(self, request: Request) -> int:
+        return reply(request, self._clock, self._body)
+
+    async def _body(self, request: Request) -> bytes:
         path = [each.decode(errors="replace") for each in request.postpath or () if each]
         catalog = self._catalog
         if not catalog.is_loaded:  # an empty list would make Prometheus forget its targets
@@ -164,64 +192,44 @@ class _Routes(Resource):
             query = _Query.parse(request.uri)
         except ValueError as error:
             return _json(request, {"error": str(error)}, 400)
+        selection = query.selection
         match path:
             case ["health"]:
                 return _json(request, {"is_current": catalog.is_current})
             case ["services"]:
-                names = [name for name in catalog.names() if query.in_state(catalog.statuses(name))]
-                return _json(request, {name: len(self._selected(name, query)) for name in names})
+                names = [name for name in catalog.names() if selection.in_state(catalog.statuses(name))]
+                return _json(request, {name: len(selection.among(catalog.statuses(name))) for name in names})
             case ["services", name]:
-                return self._instances(request, name.lower(), query)
+                return await self._instances(request, replace(selection, service=name.lower()), query)
             case ["instances"]:
-                return self._instances(request, query.service, query)
+                return await self._instances(request, selection, query)
             case ["prometheus"]:
-                statuses = self._selected(query.service, query)
+                statuses = self._selected(selection)
                 return _json(request, [_target(each) for each in statuses if each.instance.port and each.is_registered])
         return _json(request, {"error": f"the paths are {_PATHS}"}, 404)
 
-    def _instances(self, request: Request, service: str, query: _Query) -> bytes | int:
-        """The instances of a service, or without a name, of all services."""
+    async def _instances(self, request: Request, selection: _Selection, query: _Query) -> bytes:
+        if query.index == self._index(selection):
+            await self._polls.until_changed(selection, query.wait_s)
+        request.setHeader(b"Content-Type", b"application/json")
+        return self._encoded(selection).body
 
-        def index() -> int:
-            return self._catalog.index(service) if service else self._catalog.latest_index
+    def _index(self, selection: _Selection) -> int:
+        return self._catalog.index(selection.service) if selection.service else self._catalog.latest_index
 
-        def shown() -> object:
-            statuses = self._selected(service, query)
-            return statuses if query.states else [each.instance for each in statuses]
+    def _encoded(self, selection: _Selection) -> _Encoded:
+        """All clients that a change wakes up share the result."""
+        return self._encoded_at(selection, self._index(selection))
 
-        def body() -> bytes:
-            statuses = self._selected(service, query)
-            instances = [described_status(each) if query.states else described(each.instance) for each in statuses]
-            return _json(request, {"index": index(), "instances": instances})
+    def _encode(self, selection: _Selection, index: int) -> _Encoded:
+        statuses = self._selected(selection)
+        shown = [described_status(each) if selection.states else described(each.instance) for each in statuses]
+        instances = orjson.dumps(shown)
+        return _Encoded(instances, b'{"index":%d,"instances":%b}\n' % (index, instances))
 
-        async def answer_later() -> None:
-            try:
-                await self._until_different(service, shown, query.wait_s)
-            except CancelledError:
-                return  # the client has left
-            request.write(body())
-            request.finish()
-
-        if query.index != index():
-            return body()
-        finished = request.notifyFinish()
-        answering = Deferred.fromCoroutine(answer_later())
-        finished.addErrback(lambda _: answering.cancel())
-        return NOT_DONE_YET
-
-    async def _until_different(self, service: str, shown: Callable[[], object], wait_s: float) -> None:
-        """A change that the client would not see, such as new output of a failing check, does not end its wait."""
-
-        async def changed() -> None:
-            before = shown()
-            while shown() == before:
-                await self._catalog.when_changed(service)
-
-        await first_of(Deferred.fromCoroutine(changed()), deferLater(self._clock, wait_s))
-
-    def _selected(self, service: str, query: _Query) -> list[Status]:
-        names = [service] if service else self._catalog.names()
-        return query.selected(each for name in names for each in self._catalog.statuses(name))
+    def _selected(self, selection: _Selection) -> list[Status]:
+        names = [selection.service] if selection.service else self._catalog.names()
+        return selection.among(each for name in names for each in self._catalog.statuses(name))
 
 
 def _target(status: Status) -> dict[str, Any]:
@@ -244,7 +252,4 @@ def _metadata_labels(meta: Mapping[str, str]) -> dict[str, str]:
 def _json(request: Request, value: object, status: int = 200) -> bytes:
     request.setResponseCode(status)
     request.setHeader(b"Content-Type", b"application/json")
-    try:
-        return orjson.dumps(value, option=orjson.OPT_APPEND_NEWLINE)
-    except orjson.JSONEncodeError:  # a check's output or a reason has half of a surrogate pair
-        return json.dumps(value).encode() + b"\n"
+    return orjson.dumps(value, option=orjson.OPT_APPEND_NEWLINE)

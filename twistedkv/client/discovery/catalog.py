@@ -110,6 +110,11 @@ class Catalog(PersistentTask):
         return self._watch is not None and self._watch.is_connected and not self._contact.is_lost
 
     @property
+    def age_s(self) -> float:
+        """How long ago a server last confirmed that the catalog follows it. That happens once a second."""
+        return float(self._channel.reactor.seconds() - self._contact.answered_s)
+
+    @property
     def has_statuses(self) -> bool:
         """Whether it may read ``service-status/``. If not, it knows only passing instances."""
         return self._has_statuses

@@ -107,11 +107,13 @@ class Contact:
     Attributes:
         connected_s: the total time in contact. A grace period runs on this scale. So it pauses during another outage,
             and still ends if the network keeps coming and going.
+        answered_s: when the latest answer was asked for.
     """
 
     def __init__(self, channel: Channel) -> None:
         self._channel = channel
         self.connected_s = 0.0
+        self.answered_s = -inf
         self._confirmed_s: float | None = None  # None before the first answer
         self._ended = Outage(grace_ends_s=0.0)  # the latest one that has ended
         self._next = Outage()
@@ -138,7 +140,7 @@ class Contact:
             self._ended, self._next = self._next, Outage()
         elif self._confirmed_s is not None:
             self.connected_s += max(0.0, answer.asked_s - self._confirmed_s)
-        self._confirmed_s = answer.asked_s
+        self._confirmed_s = self.answered_s = answer.asked_s
 
     def interrupt(self) -> None:
         """Count a long outage, however short it was."""

@@ -12,9 +12,9 @@ from twisted.python.failure import Failure
 
 from tests.support.memorycommands import MemoryCommandCase
 from tests.support.statuses import gone, registered
-from twistedkv.cli.services.consul import answers
 from twistedkv.cli.services.consul.answers import Answers, Kind, Selection, Topic
 from twistedkv.cli.services.web import CatalogSite
+from twistedkv.client.discovery import catalog as catalog_module
 from twistedkv.client.discovery.catalog import Catalog
 from twistedkv.client.kv.instances import Instance
 from twistedkv.client.kv.statuses import CheckResult, Report, report_key
@@ -193,6 +193,15 @@ class ListTests(ConsulCase):
         self.assertApproximates(int(response.fields["x-consul-lastcontact"]), 60_000, 2000)
         self.assertApproximates(int(response.fields["age"]), 60, 2)
 
+    def test_age_after_a_quiet_time(self) -> None:
+        """It counts from the start of the outage, not from the last request."""
+        self.cluster.advance(40)
+        self.cluster.stop(1)
+        self.cluster.advance(5)
+        response = self.get(f"{WEB}?stale&max_stale=10s")
+        self.assertEqual(response.status, 200)
+        self.assertIn(int(response.fields["x-consul-lastcontact"]), range(5000, 6500))
+
     def test_encoded_once(self) -> None:
         """Clients share a body, and a change encodes only its own instance again."""
         lists, web, selection = Answers(self.catalog, "dc1"), Topic(Kind.HEALTH, "web"), Selection(only_passing=True)
@@ -231,13 +240,23 @@ class BlockingTests(ConsulCase):
 
     def test_forgotten_services(self) -> None:
         """The index of a service does not go back when its end is no longer remembered."""
-        self.patch(answers, "MAX_GONE_SERVICES", 1)
+        self.patch(catalog_module, "MAX_EMPTY_SERVICES", 1)
         indexes = []
         for transaction in (registered(DB), gone(A), gone(B), gone(DB)):
             self.change(transaction)
             self.get("catalog/services")
             indexes.append(self.get(WEB).index)
         self.assertEqual(indexes, sorted(indexes))
+
+    def test_gone_before_a_restart(self) -> None:
+        """The index of a service does not go back when a new process has never seen the service."""
+        index = self.get(WEB).index
+        self.change(registered(DB), gone(A), gone(B))
+        catalog = Catalog(self.channel())
+        self.run_now(catalog.__aenter__())
+        self.serve(catalog)
+        self.assertGreater(self.get(f"{WEB}?index={index}").index, index)
+        self.run_now(catalog.__aexit__(None, None, None))
 
     def test_wait(self) -> None:
         """The default is five minutes and the maximum ten. Up to a sixteenth is added by chance."""

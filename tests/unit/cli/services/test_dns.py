@@ -17,7 +17,7 @@ from twisted.names import dns
 
 from tests.support.logs import logged_warnings
 from tests.support.servedcatalog import ServedCatalogCase
-from twistedkv.cli.services.dns import hosts
+from twistedkv.cli.services.dns import hosts, zone
 from twistedkv.cli.services.dns.responder import Responder, TCPResponder
 from twistedkv.cli.services.dns.wire import Address
 from twistedkv.client.discovery.catalog import Catalog
@@ -153,6 +153,7 @@ class QueryTests(DNSCase):
         for data, code in (
             (usual[:2] + b"\x28" + usual[3:], dns.ENOTIMP),
             (usual[:-1], dns.EFORMAT),
+            (usual[:11] + b"\2" + usual[12:] + 2 * query(WEB, size=512)[len(usual) :], dns.EFORMAT),
             (usual.replace(b"\x03web\x07", b"\x0bweb."), dns.EFORMAT),
         ):
             self.assertEqual(parsed(self.respond(data)).rCode, code)
@@ -179,8 +180,7 @@ class QueryTests(DNSCase):
 
     def test_tcp(self) -> None:
         """A connection takes several queries in any pieces, and is closed when it idles."""
-        protocol, transport = TCPResponder(self.responder), StringTransport()
-        self.patch(protocol, "callLater", self.cluster.reactor.callLater)
+        protocol, transport = TCPResponder(self.responder, self.cluster.reactor), StringTransport()
         protocol.makeConnection(transport)
         for byte in (len(query(ONE)).to_bytes(2) + query(ONE)) * 2:
             protocol.dataReceived(bytes([byte]))
@@ -227,6 +227,14 @@ class SizeTests(DNSCase):
             found = {str(each.name): shown(each) for each in response.additional if each.type == dns.A}
             targets = map(shown, response.answers)
             self.assertEqual(found, {each: each.removesuffix(f".{DB}").replace("-", ".") for each in targets})
+
+    def test_names_of_targets(self) -> None:
+        """HAProxy asks for each of them after a change. That takes one pass over the service, not one for each."""
+        instances, hosts_seen, label = self.add_many(50), [], zone._label
+        self.patch(zone, "_label", lambda host: hosts_seen.append(host) or label(host))
+        for each in instances:
+            self.assertEqual(self.addresses(f"{each.host.replace('.', '-')}.{DB}"), [each.host])
+        self.assertEqual(len(hosts_seen), 50)
 
     def test_stable_subset(self) -> None:
         """What does not fit is the same in each response, from each server, and after a change of another instance."""
@@ -300,8 +308,8 @@ class NameTests(DNSCase):
             ("_web._primary.service.internal", dns.ENAME),
         ):
             response = self.ask(name)
-            (zone,) = response.authority
-            self.assertEqual((response.rCode, response.answers, str(zone.name)), (code, [], "service.internal"), name)
+            (soa,) = response.authority
+            self.assertEqual((response.rCode, response.answers, str(soa.name)), (code, [], "service.internal"), name)
 
     def test_sick_instance(self) -> None:
         """It keeps only its own name, and only while its service has a passing instance."""
@@ -311,6 +319,12 @@ class NameTests(DNSCase):
         self.sicken(self.replica)
         self.sicken(Instance("db", "[fd00::2]:5432"))
         self.assertEqual([self.ask(each).rCode for each in (DB, f"10-0-1-1.{DB}")], [dns.ENAME] * 2)
+
+    def test_number_of_indexed_services(self) -> None:
+        """A service that was dropped at the limit is indexed again."""
+        self.patch(zone, "MAX_INDEXED_SERVICES", 1)
+        names = (f"primary.{DB}", f"v2.{WEB}", f"replica.{DB}")
+        self.assertEqual([self.addresses(each) for each in names], [["10.0.1.1"], ["10.0.0.5"], ["10.0.1.2"]])
 
     def test_weights(self) -> None:
         """SRV records have them, and the first address follows them."""

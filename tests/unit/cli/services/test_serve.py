@@ -11,6 +11,8 @@ from twisted.internet.testing import StringTransport
 from twisted.python.failure import Failure
 
 from tests.support.servedcatalog import ServedCatalogCase
+from twistedkv.cli.services import web
+from twistedkv.cli.services.serving import replies
 from twistedkv.cli.services.web import CatalogSite
 from twistedkv.client.discovery.catalog import Catalog
 from twistedkv.client.kv.instances import Instance
@@ -20,19 +22,57 @@ DB = Instance("db", "10.0.1.1:5432")
 LABEL = "__meta_twistedkv_"
 
 
+class FullTransport(StringTransport):
+    """Its buffer is full after each write."""
+
+    def write(self, data: bytes) -> None:
+        super().write(data)
+        self.producer.pauseProducing()
+
+
+class SlowClientTests(ServedCatalogCase):
+    def send(self, *paths: str) -> FullTransport:
+        self.connection: Any = CatalogSite(self.catalog, self.cluster.reactor).buildProtocol(None)
+        self.addCleanup(self.connection.connectionLost, Failure(ConnectionDone()))
+        transport = FullTransport()
+        self.connection.makeConnection(transport)
+        self.connection.dataReceived("".join(f"GET {each} HTTP/1.1\r\nHost: a\r\n\r\n" for each in paths).encode())
+        return transport
+
+    def test_pieces(self) -> None:
+        """A client gets the next piece of a body when it has read the last one."""
+        self.patch(replies, "PIECE_BYTES", 100)
+        for path in ("/instances", "/v1/health/service/web"):
+            transport = self.send(path)
+            for count in (1, 2, 3):
+                self.assertEqual(len(transport.value().partition(b"\r\n\r\n")[-1]), 100 * count)
+                transport.producer.resumeProducing()
+            for _ in range(100):
+                transport.producer.resumeProducing()
+            self.assertTrue(json.loads(transport.value().partition(b"\r\n\r\n")[-1]))
+
+    def test_pipelined_requests(self) -> None:
+        """They are not answered faster than the client reads, and a client that reads nothing is dropped."""
+        transport = self.send("/health", "/v1/catalog/services", "/health")
+        self.assertEqual(transport.value().count(b" 200 OK"), 1)
+        transport.producer.resumeProducing()
+        self.cluster.advance(replies.IDLE_S + 1)
+        self.assertEqual((transport.value().count(b" 200 OK"), transport.disconnected), (2, True))
+
+
 class HTTPTests(ServedCatalogCase):
     def setUp(self) -> None:
         super().setUp()
         self.transports: dict[object, StringTransport] = {}
 
-    def send(self, target: str, *headers: str, local: str = "127.0.0.1", catalog: Catalog | None = None) -> Any:
+    def send(self, target: str, *headers: str, local: str = "127.0.0.1", site: Any = None) -> Any:
         """Returns the connection."""
-        site: Any = CatalogSite(catalog or self.catalog, self.cluster.reactor)
+        site = site or CatalogSite(self.catalog, self.cluster.reactor)
         site.timeOut = None
         connection = site.buildProtocol(None)
         self.transports[connection] = StringTransport(IPv4Address("TCP", local, 8500))
         connection.makeConnection(self.transports[connection])
-        connection.dataReceived("\r\n".join([f"GET {target} HTTP/1.0", *headers, "", ""]).encode())
+        connection.dataReceived("\r\n".join([f"GET {target} HTTP/1.0", *headers, "", ""]).encode("latin-1"))
         return connection
 
     def received(self, connection: Any) -> Any:
@@ -54,7 +94,8 @@ class HTTPTests(ServedCatalogCase):
         self.assertEqual(self.get("/prometheus?tag=v2"), [{"targets": ["10.0.0.5:8080"], "labels": labels}])
         errors = ("/%ff", "/services/web?index=x", "/services/web?wait=5", "/instances?state=ill")
         self.assertEqual([self.get(each) for each in errors], [404, 400, 400, 400])
-        self.assertEqual(self.received(self.send("/prometheus", catalog=Catalog(self.channel()))), 503)
+        unread = CatalogSite(Catalog(self.channel()), self.cluster.reactor)
+        self.assertEqual(self.received(self.send("/prometheus", site=unread)), 503)
 
     def test_long_poll(self) -> None:
         """It ends with a real change of its service or after its time, and at once if its index is old."""
@@ -69,6 +110,26 @@ class HTTPTests(ServedCatalogCase):
         self.delete("services/web/d")
         self.assertEqual(len(self.received(long)["instances"]), 3)
         self.assertEqual(self.get(f"/services/web?index={before['index']}"), self.received(long))
+
+    def test_long_poll_for_an_emptied_service(self) -> None:
+        """It ends when the last instance goes, and with the new index waits for the next one."""
+        self.add(DB)
+        waiting = self.send(f"/services/db?index={self.get('/services/db')['index']}")
+        self.remove(DB)
+        self.assertEqual(self.received(waiting)["instances"], [])
+        waiting = self.send(f"/services/db?index={self.get('/services/db')['index']}")
+        self.assertIsNone(self.received(waiting))
+        self.add(DB)
+        self.assertEqual(len(self.received(waiting)["instances"]), 1)
+
+    def test_long_polls_share_their_work(self) -> None:
+        """A change is encoded once for all clients."""
+        site = CatalogSite(self.catalog, self.cluster.reactor)
+        polls = [self.send(f"/instances?index={self.catalog.latest_index}", site=site) for _ in range(20)]
+        encoded, described = [], web.described
+        self.patch(web, "described", lambda instance: encoded.append(instance) or described(instance))
+        self.add(DB)
+        self.assertEqual(({len(self.received(each)["instances"]) for each in polls}, len(encoded)), ({5}, 5))
 
     def test_client_leaves(self) -> None:
         """A long poll whose client has left leaves no timer, and gets no answer."""
@@ -92,7 +153,7 @@ class HTTPTests(ServedCatalogCase):
         self.assertEqual((self.get("/services"), self.get("/services?all")), ({"web": 4}, {"db": 1, "web": 5}))
         self.assertEqual((self.get("/services/db")["instances"], self.get("/prometheus?service=db")), ([], []))
         (sick,) = self.get("/services/db?all")["instances"]
-        check = {"name": "tcp", "passing": False, "output": "<b>\ud800", "since": None}
+        check = {"name": "tcp", "passing": False, "output": "<b>?", "since": None}
         self.assertEqual((sick["state"], sick["checks"], sick["reason"]), ("failing", [check], None))
         both = self.get("/instances?state=failing&state=maintenance")["instances"]
         self.assertEqual([each["address"] for each in both], [DB.address, disabled.address])
@@ -138,6 +199,7 @@ class HTTPTests(ServedCatalogCase):
             ("localhost:8500", browser, "127.0.0.1", True),
             ("[::1]:8500", browser, "127.0.0.1", True),
             ("alias.example", "User-Agent: curl", "127.0.0.1", True),
+            ("alias.example", "User-Agent: caf\xe9", "127.0.0.1", True),
             ("machine.example", browser, "10.0.0.1", True),
         ):
             connection = self.send("/services", f"Host: {host}", header, local=local)

@@ -1,6 +1,6 @@
 """The lists of Consul's API, each encoded once for each of its changes, and their indexes.
 
-The upper bits of an index count the changes of the catalog, so an index grows. The lower bits are a checksum of the
+The upper bits of an index are the index of the catalog, so an index grows. The lower bits are a checksum of the
 list. Another process, or this one before a restart, may have reached the same count with another list; without the
 checksum, its clients would take their outdated list for the current one.
 """
@@ -19,7 +19,6 @@ from twistedkv.cli.services.consul.records import Part, Record, is_shown, node_i
 from twistedkv.client.discovery.catalog import Catalog
 from twistedkv.client.kv.statuses import Status
 
-MAX_GONE_SERVICES: Final = 10_000
 MAX_SELECTIONS: Final = 16  # of one list
 
 _CHECKSUMS: Final = 1 << 20  # JavaScript's numbers hold such an index for eight billion revisions
@@ -118,20 +117,18 @@ class Answers:
     def __init__(self, catalog: Catalog, datacenter: str) -> None:
         self._catalog = catalog
         self._datacenter = datacenter
-        self._seen_index = 0  # of the catalog
-        self._count = 0
+        self._count = 0  # the latest index of the catalog that was seen
+        self._first_count = 0  # for unknown services, so that a restart does not lower the index of one that has gone
         self._names: Sequence[str] = ()
         self._services: dict[str, _Service] = {}
         self._nodes: dict[str, Part] = {}  # by host
         self._kept: dict[Topic, _Kept] = {}
-        self._gone: dict[str, int] = {}  # the count at which a service was found to have gone, oldest first
-        self._unknown_count = 0  # for all other names; no name has ever had a higher count, unless it is in _gone
 
     def get(self, topic: Topic) -> Answer:
         """The answer. Its index is above 0, and grows when its list changes."""
         self._catch_up()
         if topic.service and not self._catalog.statuses(topic.service):  # clients choose the names, so keep nothing
-            return Answer(topic.kind, (), self._gone.get(topic.service, self._unknown_count))
+            return Answer(topic.kind, (), max(self._catalog.index(topic.service), self._first_count))
         kept = self._kept.get(topic)
         if kept is None:
             kept = self._kept[topic] = _Kept(Answer(topic.kind, self._parts(topic), self._count), self._count)
@@ -143,20 +140,15 @@ class Answers:
         return kept.answer
 
     def _catch_up(self) -> None:
-        if self._seen_index == self._catalog.latest_index:
+        if self._count == self._catalog.latest_index:
             return
-        self._seen_index = self._catalog.latest_index
-        self._count = max(self._count + 1, self._seen_index)
-        self._unknown_count = self._unknown_count or self._count
+        self._count = self._catalog.latest_index
+        self._first_count = self._first_count or self._count
         self._names = self._catalog.names()
         for name in self._services.keys() - self._names:
             del self._services[name]
             for kind in (Kind.CATALOG, Kind.HEALTH):
                 self._kept.pop(Topic(kind, name), None)
-            self._gone.pop(name, None)  # so that it moves to the end
-            self._gone[name] = self._count
-        while len(self._gone) > MAX_GONE_SERVICES:
-            self._unknown_count = self._gone.pop(next(iter(self._gone)))
 
     def _parts(self, topic: Topic) -> list[Part]:
         match topic.kind:

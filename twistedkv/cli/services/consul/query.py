@@ -13,10 +13,10 @@ from http import HTTPStatus
 from typing import Final
 from urllib.parse import parse_qs
 
+from twistedkv.cli.services.serving.blocking import MAX_WAIT_S
 from twistedkv.gocompat.durations import parse_duration_s
 
-DEFAULT_WAIT_S: Final = 300.0  # both are Consul's
-MAX_WAIT_S: Final = 600.0
+DEFAULT_WAIT_S: Final = 300.0  # as in Consul
 
 _TRUE: Final = ("", "1", "t", "T", "true", "TRUE", "True")  # a bare flag, and those of Go's strconv.ParseBool
 _FALSE: Final = ("0", "f", "F", "false", "FALSE", "False")

@@ -114,12 +114,12 @@ class Record:
         checks = []
         if self.status.maintenance is not None:
             check = _check(self._instance.host, f"_service_maintenance:{self._id}", "Service Maintenance Mode", False)
-            notes = _encodable(self.status.maintenance.reason) or _NO_REASON
+            notes = self.status.maintenance.reason or _NO_REASON
             checks.append(check | {"Notes": notes, "Type": "maintenance"})
         for number, result in enumerate(results, 1):
             check_id = f"service:{self._id}:{number}" if len(results) > 1 else f"service:{self._id}"
-            check = _check(self._instance.host, check_id, _encodable(result.name), result.is_passing)
-            checks.append(check | {"Output": _encodable(result.output)})
+            check = _check(self._instance.host, check_id, result.name, result.is_passing)
+            checks.append(check | {"Output": result.output})
         service = {"ServiceID": self._id, "ServiceName": self._instance.service, "ServiceTags": self._instance.tags}
         return [check | service | self._indexes(self._checked_index) for check in checks]
 
@@ -190,8 +190,3 @@ def _address_tags(host: str) -> list[str]:
     except ValueError:
         return []
     return [f"lan_ipv{version}", f"wan_ipv{version}"]
-
-
-def _encodable(text: str) -> str:
-    """The JSON in a key can have half of a surrogate pair, which would make every answer with that text fail."""
-    return text.encode(errors="replace").decode()

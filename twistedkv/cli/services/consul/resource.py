@@ -13,15 +13,15 @@ from typing import Final
 
 import click
 import ifaddr
-from twisted.internet import defer
 from twisted.internet.interfaces import IReactorTime
 from twisted.web.resource import Resource
-from twisted.web.server import NOT_DONE_YET, Request
+from twisted.web.server import Request
 
 from twistedkv.cli.services.consul.answers import Answers, Kind, Selection, Topic, indented
-from twistedkv.cli.services.consul.blocking import BlockingQueries
 from twistedkv.cli.services.consul.query import Query, Refusal
 from twistedkv.cli.services.consul.records import agent
+from twistedkv.cli.services.serving.blocking import BlockingQueries
+from twistedkv.cli.services.serving.replies import reply
 from twistedkv.client.discovery.catalog import Catalog
 
 DEFAULT_DATACENTER: Final = "dc1"
@@ -70,30 +70,12 @@ class ConsulAPI(Resource):
         self._clock = clock
         self._datacenter = datacenter.lower()
         self._answers = Answers(catalog, self._datacenter)
-        self._queries = BlockingQueries(catalog, self._answers)
+        self._queries = BlockingQueries[Topic](catalog, clock, lambda topic: self._answers.get(topic).index)
         self._random = Random()
         self._node_name = socket.gethostname().lower()
-        self._current_s = clock.seconds()  # when the catalog was last seen to be current
 
     def render(self, request: Request) -> int:
-        is_open = True
-
-        def finish(body: bytes) -> None:
-            request.setHeader(b"Content-Length", b"%d" % len(body))
-            request.write(body)
-            request.finish()
-
-        def lost(_: object) -> None:
-            nonlocal is_open
-            is_open = False
-            responding.cancel()
-
-        closed = request.notifyFinish()
-        responding = defer.Deferred.fromCoroutine(self._respond(request))
-        responding.addCallback(finish)
-        responding.addErrback(lambda failure: request.processingFailed(failure) if is_open else None)
-        closed.addErrback(lost)
-        return NOT_DONE_YET
+        return reply(request, self._clock, self._respond)
 
     async def _respond(self, request: Request) -> bytes:
         try:
@@ -126,11 +108,9 @@ class ConsulAPI(Resource):
         if not self._catalog.is_loaded:  # an empty list would make the client forget what it knows
             raise Refusal("No cluster leader: the services have not been read yet", HTTPStatus.SERVICE_UNAVAILABLE)
         self._checked_age_s(query)
-        if query.index:
-            wait_s = query.wait_s * (1 + _JITTER * self._random.random())
-            waiting = defer.Deferred.fromCoroutine(self._queries.until_changed(topic, query.index))
-            with suppress(defer.TimeoutError):
-                await waiting.addTimeout(wait_s, self._clock)
+        # Unlike Consul, this does not wait for a higher index than the list has: that is from another process.
+        if query.index == self._answers.get(topic).index:
+            await self._queries.until_changed(topic, query.wait_s * (1 + _JITTER * self._random.random()))
         age_s = self._checked_age_s(query)
         answer = self._answers.get(topic)
         fields = {
@@ -147,11 +127,10 @@ class ConsulAPI(Resource):
         return answer.body(self._selection(topic, query))
 
     def _checked_age_s(self, query: Query) -> float:
-        """At most how long the catalog has not followed the cluster. Raises Refusal if that is too long."""
+        """How long the catalog has not followed the cluster. Raises Refusal if that is too long."""
         if self._catalog.is_current:
-            self._current_s = self._clock.seconds()
             return 0.0
-        age_s = max(self._clock.seconds() - self._current_s, 0.001)
+        age_s = max(self._catalog.age_s, 0.001)
         if query.max_age_s is not None and age_s > query.max_age_s:
             reason = "the cluster cannot be reached; allow stale answers to get the last known state"
             raise Refusal(f"No cluster leader: {reason}", HTTPStatus.INTERNAL_SERVER_ERROR)

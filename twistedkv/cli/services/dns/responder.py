@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import struct
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import lru_cache, partial
@@ -20,7 +20,6 @@ from twistedkv.cli.services.dns.hosts import Hosts, LookUp
 from twistedkv.cli.services.dns.wire import HEADER, TTL_S, Answer, Query, encoded_name, response
 from twistedkv.cli.services.dns.zone import Name, Trail, Zone
 from twistedkv.client.discovery.catalog import Catalog
-from twistedkv.client.kv.statuses import Status
 
 MAX_PUBLIC_BYTES: Final = 1232  # fits into one packet on any IPv6 path
 MAX_UDP_BYTES: Final = 65_507  # the largest datagram in IPv4
@@ -41,14 +40,19 @@ class _Cached:
     """An answer.
 
     Attributes:
-        statuses: of its service, when it was made.
+        index: of its service, when it was made.
         made_s: None unless it has the addresses of host names, which change without the service.
     """
 
     answer: Answer
     service: str
-    statuses: Sequence[Status]
+    index: int
     made_s: float | None
+
+    @property
+    def records(self) -> int:
+        """Its size in records. A target is as large as three, and the entry itself as large as eight."""
+        return 8 + len(self.answer.records) + sum(3 + len(each.addresses) for each in self.answer.targets)
 
 
 class Responder:
@@ -121,7 +125,7 @@ class Responder:
             known.addCallback(lambda _: self._answer(query, asked, send, may_wait=False))
 
     def _is_valid(self, cached: _Cached) -> bool:
-        if cached.statuses is not self._catalog.statuses(cached.service):
+        if cached.index != self._catalog.index(cached.service):
             return False
         return cached.made_s is None or 0 <= self._clock.seconds() - cached.made_s < TTL_S
 
@@ -129,9 +133,9 @@ class Responder:
         if self._cached_records > MAX_CACHED_RECORDS:
             self._cache, self._cached_records = {}, 0
         made_s = self._clock.seconds() if trail.outside or trail.inside else None
-        self._cache[name.text, kind] = _Cached(answer, name.service, self._catalog.statuses(name.service), made_s)
-        target_records = sum(3 + len(each.addresses) for each in answer.targets)  # a target is as large as three
-        self._cached_records += 8 + len(answer.records) + target_records  # and an entry as large as eight
+        before = self._cache.get((name.text, kind))
+        cached = self._cache[name.text, kind] = _Cached(answer, name.service, self._catalog.index(name.service), made_s)
+        self._cached_records += cached.records - (before.records if before else 0)
 
 
 def _question(message: dns.Message, data: bytes) -> bytes:
@@ -139,6 +143,8 @@ def _question(message: dns.Message, data: bytes) -> bytes:
     (asked,) = message.queries
     name = asked.name.name
     encoded = encoded_name(name) + struct.pack("!HH", asked.type, asked.cls)
+    if sum(each.type == dns.OPT for each in message.additional) > 1:  # RFC 6891 §6.1.1
+        raise ValueError
     is_ordinary = len(name) <= 253 and (not name or all(0 < len(each) < 64 for each in name.split(b".")))
     if message.opCode != dns.OP_QUERY or not is_ordinary or not data.startswith(encoded, HEADER.size):
         raise ValueError  # twisted.names cannot tell a dot in a label from one between labels
@@ -196,13 +202,18 @@ class TCPResponder(Int16StringReceiver, TimeoutMixin):
 
     transport: Any
 
-    def __init__(self, responder: Responder) -> None:
+    def __init__(self, responder: Responder, clock: IReactorTime) -> None:
         self._responder = responder
+        self._clock = clock
 
     @classmethod
-    def factory_for(cls, responder: Responder) -> Factory:
+    def factory_for(cls, responder: Responder, clock: IReactorTime) -> Factory:
         """Creates the protocol of each connection."""
-        return Factory.forProtocol(lambda: cls(responder))
+        return Factory.forProtocol(lambda: cls(responder, clock))
+
+    def callLater(self, period: float, func: Callable[[], object]) -> Any:
+        """The timers of the global reactor, which TimeoutMixin would use, move when the system clock is set."""
+        return self._clock.callLater(period, func)
 
     def connectionMade(self) -> None:
         self.setTimeout(_IDLE_S)

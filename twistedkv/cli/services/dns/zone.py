@@ -12,7 +12,7 @@ from __future__ import annotations
 import struct
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
-from functools import lru_cache
+from functools import cached_property, lru_cache
 from hashlib import blake2b
 from ipaddress import ip_address
 from itertools import accumulate
@@ -25,8 +25,10 @@ from twistedkv.cli.services.dns.hosts import Hosts
 from twistedkv.cli.services.dns.wire import Address, Answer, Target
 from twistedkv.client.discovery.catalog import Catalog
 from twistedkv.client.kv.instances import Instance
+from twistedkv.client.kv.statuses import Status, passing
 
 MAX_NESTED_NAMES: Final = 16  # in the domain, that one answer follows
+MAX_INDEXED_SERVICES: Final = 1000
 
 _SOA_NUMBERS: Final = struct.pack("!5I", 1, 3600, 600, 86_400, wire.TTL_S)
 _ADDRESS_TYPES: Final = (dns.A, dns.AAAA, dns.CNAME, dns.ALL_RECORDS)
@@ -56,6 +58,41 @@ class Trail:
     inside: dict[str, Sequence[Address]] = field(default_factory=dict)
 
 
+class _Service:
+    """One state of a service, with its instances in the order of :func:`_rank`.
+
+    HAProxy asks for the name of each target, so finding one must not take longer in a large service.
+    """
+
+    def __init__(self, statuses: Sequence[Status]) -> None:
+        self.statuses = statuses
+
+    @cached_property
+    def instances(self) -> Sequence[Instance]:
+        """The passing ones."""
+        return sorted(passing(self.statuses), key=_rank)
+
+    @cached_property
+    def by_tag(self) -> dict[bytes, list[Instance]]:
+        """The passing ones."""
+        found: dict[bytes, list[Instance]] = {}
+        for instance in self.instances:
+            for tag in set(_tags(instance)):
+                found.setdefault(tag, []).append(instance)
+        return found
+
+    @cached_property
+    def by_label(self) -> dict[bytes, Instance]:
+        """One registered instance for each IP address."""
+        return {_label(each.instance.host): each.instance for each in self.statuses if each.is_registered}
+
+    @cached_property
+    def tag_endings(self) -> set[bytes]:
+        """What follows any dot in a tag."""
+        labels_of_tags = (tag.split(b".") for tag in self.by_tag)
+        return {b".".join(labels[start:]) for labels in labels_of_tags for start in range(1, len(labels))}
+
+
 class Zone:
     """Makes answers from a catalog.
 
@@ -67,6 +104,7 @@ class Zone:
         self._catalog = catalog
         self._domain = domain.encode()
         self._hosts = hosts
+        self._services: dict[str, _Service] = {}  # oldest first
 
     def parse(self, text: bytes) -> Name | None:
         """The parts of a name in lower case; None if it is outside of the domain."""
@@ -83,7 +121,7 @@ class Zone:
     def answer(self, name: Name, kind: int, trail: Trail) -> Answer:
         """The answer, with the addresses of host names as far as they are known. Those names are added to ``trail``."""
         own = self._with_label(name)
-        instances = sorted(own or self._with_tag(name), key=_rank)
+        instances = own or self._with_tag(name)
         answer = Answer(wire.AUTHORITATIVE)
         if kind == dns.SRV and not own:
             answer.targets = [self._target(each, each.port, trail) for each in instances if each.port]
@@ -97,9 +135,21 @@ class Zone:
                 answer.flags |= dns.ENAME
         return answer
 
+    def _service(self, name: Name) -> _Service:
+        statuses = self._catalog.statuses(name.service)
+        service = self._services.get(name.service)
+        if service is None or service.statuses is not statuses:
+            self._services.pop(name.service, None)
+            service = _Service(statuses)
+            if statuses:  # clients choose the names
+                self._services[name.service] = service
+            if len(self._services) > MAX_INDEXED_SERVICES:
+                del self._services[next(iter(self._services))]
+        return service
+
     def _with_tag(self, name: Name) -> Sequence[Instance]:
-        instances = self._catalog.instances(name.service)
-        return [each for each in instances if name.prefix in _tags(each)] if name.prefix else instances
+        service = self._service(name)
+        return service.by_tag.get(name.prefix, ()) if name.prefix else service.instances
 
     def _with_label(self, name: Name) -> Sequence[Instance]:
         """An instance keeps its own name while it is sick or leaving, for clients that have just got its SRV record.
@@ -108,8 +158,8 @@ class Zone:
         """
         if not name.prefix or name.is_srv_style or not self._catalog.instances(name.service):
             return ()
-        registered = (each.instance for each in self._catalog.statuses(name.service) if each.is_registered)
-        return [each for each in registered if _label(each.host) == name.prefix]
+        instance = self._service(name).by_label.get(name.prefix)
+        return [instance] if instance else ()
 
     def _has_names_below(self, name: Name) -> bool:
         """A resolver that asks label by label stops at NXDOMAIN (RFC 8020, RFC 9156)."""
@@ -117,8 +167,7 @@ class Zone:
             return False
         if not name.prefix:
             return name.text == self._domain or name.service.startswith("_")  # `_tcp`, or any tag
-        ending = b"." + name.prefix
-        return any(tag.endswith(ending) for each in self._catalog.instances(name.service) for tag in _tags(each))
+        return name.prefix in self._service(name).tag_endings
 
     def _add_addresses(
         self, answer: Answer, name: Name, kind: int, instances: Sequence[Instance], trail: Trail
@@ -191,7 +240,7 @@ def _tags(instance: Instance) -> Iterable[bytes]:
     return (each.encode().lower() for each in instance.tags)
 
 
-@lru_cache(maxsize=8192)
+@lru_cache(maxsize=32_768)
 def _ip(host: str) -> Address | None:
     """None for a host name."""
     try:

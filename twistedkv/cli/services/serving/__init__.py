@@ -1,0 +1,1 @@
+"""What the servers of ``tkv service serve`` share: waiting for changes, sending large bodies, and limits."""

@@ -1,0 +1,81 @@
+"""Blocking queries, also known as long polls: clients that wait until a list changes."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Hashable
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Final, Generic, Protocol, TypeVar
+
+from twisted.internet import defer
+from twisted.internet.defer import CancelledError, Deferred
+from twisted.internet.interfaces import IReactorTime
+from twisted.python.failure import Failure
+
+from twistedkv.client.discovery.catalog import Catalog
+from twistedkv.waiting.deferreds import DeferredGroup
+
+MAX_WAIT_S: Final = 600.0  # as in Consul
+
+
+class _List(Hashable, Protocol):
+    @property
+    def service(self) -> str:
+        """Empty if the list is about all services."""
+
+
+L = TypeVar("L", bound=_List)
+
+
+@dataclass(frozen=True, slots=True)
+class _Known(Generic[L]):
+    topic: L
+    version: Hashable
+
+
+@dataclass(frozen=True, slots=True)
+class _Watch:
+    clients: DeferredGroup[None]
+    task: Deferred[None]
+
+
+class BlockingQueries(Generic[L]):
+    """All clients of one list share one watch, so a change that leaves the list as it is costs nothing for each.
+
+    Args:
+        version_of: gives a value that changes when a list does.
+    """
+
+    def __init__(self, catalog: Catalog, clock: IReactorTime, version_of: Callable[[L], Hashable]) -> None:
+        self._catalog = catalog
+        self._clock = clock
+        self._version_of = version_of
+        self._watches: dict[_Known[L], _Watch] = {}
+
+    async def until_changed(self, topic: L, wait_s: float) -> None:
+        """Wait until the list changes, or the time is over. May be cancelled."""
+        known = _Known(topic, self._version_of(topic))
+        watch = self._watches.get(known) or self._start(known)
+        try:
+            with suppress(defer.TimeoutError):
+                await watch.clients.add().addTimeout(wait_s, self._clock)
+        finally:
+            if not watch.clients and self._watches.get(known) is watch:
+                del self._watches[known]
+                watch.task.cancel()
+
+    def _start(self, known: _Known[L]) -> _Watch:
+        clients = DeferredGroup[None]()
+
+        def ended(result: Failure | None) -> None:
+            if result is None or not result.check(CancelledError):
+                del self._watches[known]
+                clients.fire(result)
+
+        watch = self._watches[known] = _Watch(clients, Deferred.fromCoroutine(self._follow(known)))
+        watch.task.addBoth(ended)
+        return watch
+
+    async def _follow(self, known: _Known[L]) -> None:
+        while self._version_of(known.topic) == known.version:
+            await self._catalog.when_changed(known.topic.service)

@@ -1,0 +1,68 @@
+"""Limits the connections of clients, so that they leave file descriptors for the connection to the cluster.
+
+Prometheus holds one connection for each service, and systemd allows a program only 1,024 descriptors unless it asks.
+"""
+
+from __future__ import annotations
+
+import resource
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Any, Final
+
+from twisted.internet.protocol import Factory
+from twisted.protocols.policies import WrappingFactory
+
+from twistedkv.cli.services.following import say
+
+MAX_HTTP_CONNECTIONS: Final = 10_000
+MAX_DNS_CONNECTIONS: Final = 1000
+
+_OWN_DESCRIPTORS: Final = 64  # for the cluster, certificates, and look-ups of host names
+
+
+@dataclass(frozen=True, slots=True)
+class Limits:
+    """How many connections each protocol may have."""
+
+    http: int
+    dns: int
+
+
+def reserve_descriptors() -> Limits:
+    """Raise the soft limit of the process as far as it is needed and allowed, and divide it among the protocols."""
+    connections = MAX_HTTP_CONNECTIONS + MAX_DNS_CONNECTIONS
+    needed = connections + _OWN_DESCRIPTORS
+    limits = resource.getrlimit(resource.RLIMIT_NOFILE)
+    usable, allowed = (needed if each == resource.RLIM_INFINITY else min(each, needed) for each in limits)
+    if usable < allowed:
+        _, hard = limits
+        with suppress(OSError, ValueError):  # macOS has a further limit
+            resource.setrlimit(resource.RLIMIT_NOFILE, (allowed, hard))
+            usable = allowed
+    spare = usable - _OWN_DESCRIPTORS
+    return Limits(
+        http=max(1, spare * MAX_HTTP_CONNECTIONS // connections),
+        dns=max(1, spare * MAX_DNS_CONNECTIONS // connections),
+    )
+
+
+class LimitedFactory(WrappingFactory):
+    """Closes new connections while ``limit`` others are open."""
+
+    def __init__(self, factory: Factory[Any], limit: int, protocol_name: str) -> None:
+        super().__init__(factory)
+        self._limit = limit
+        self._protocol_name = protocol_name
+        self._has_reported = False
+
+    def buildProtocol(self, addr: Any) -> Any:
+        if len(self.protocols) <= self._limit // 2:
+            self._has_reported = False
+        if len(self.protocols) < self._limit:
+            return super().buildProtocol(addr)
+        if not self._has_reported:
+            self._has_reported = True
+            advice = "raise the limit of open files, or divide the clients among several servers"
+            say(f"refusing connections for {self._protocol_name}, because {self._limit} are open; {advice}")
+        return None

@@ -1,0 +1,79 @@
+"""Answers a request of twisted.web from a coroutine, and sends the body only as fast as the client reads it.
+
+A transport copies what it is given. So if a body of some megabytes were written as a whole, a change that ends hundreds
+of blocking queries would need gigabytes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import Any, Final
+
+from twisted.internet import defer
+from twisted.internet.defer import Deferred
+from twisted.internet.interfaces import IPushProducer, IReactorTime
+from twisted.python.failure import Failure
+from twisted.web.server import NOT_DONE_YET, Request
+from zope.interface import implementer
+
+from twistedkv.waiting.deferreds import DeferredGroup
+
+IDLE_S: Final = 120  # longer than the time between two questions of Prometheus
+PIECE_BYTES: Final = 64 << 10
+
+
+def reply(request: Request, clock: IReactorTime, body_of: Callable[[Request], Awaitable[bytes]]) -> int:
+    """Start the response, and return ``NOT_DONE_YET``. ``body_of`` is cancelled if the client leaves."""
+    is_open = True
+
+    async def respond() -> None:
+        await _send(request, await body_of(request), clock)
+
+    def lost(_: Failure) -> None:
+        nonlocal is_open
+        is_open = False
+        responding.cancel()
+
+    def failed(failure: Failure) -> None:
+        if is_open:
+            request.processingFailed(failure)  # which logs it
+
+    closed = request.notifyFinish()
+    responding = Deferred.fromCoroutine(respond()).addErrback(failed)
+    closed.addErrback(lost)
+    return NOT_DONE_YET
+
+
+async def _send(request: Any, body: bytes, clock: IReactorTime) -> None:
+    request.setHeader(b"Content-Length", b"%d" % len(body))
+    flow = _Flow()
+    request.registerProducer(flow, True)
+    for start in range(0, len(body), PIECE_BYTES):
+        request.write(body[start : start + PIECE_BYTES])
+        if flow.is_paused:  # also after the last piece, or the responses to pipelined requests would pile up
+            try:
+                await flow.resumed.add().addTimeout(IDLE_S, clock)
+            except defer.TimeoutError:  # twisted.web has no time limit while a request is open
+                request.transport.abortConnection()
+                return
+    request.unregisterProducer()
+    request.finish()
+
+
+@implementer(IPushProducer)
+class _Flow:
+    """Whether the buffer of a connection is full."""
+
+    def __init__(self) -> None:
+        self.is_paused = False
+        self.resumed = DeferredGroup[None]()
+
+    def pauseProducing(self) -> None:
+        self.is_paused = True
+
+    def resumeProducing(self) -> None:
+        self.is_paused = False
+        self.resumed.fire(None)
+
+    def stopProducing(self) -> None:
+        """The request reports the loss of its connection, too."""
