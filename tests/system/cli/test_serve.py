@@ -9,6 +9,8 @@ import sys
 from http.client import HTTPConnection
 from typing import Any
 
+from twisted.names import dns
+
 from tests.support.clients.twistedkvctl import CommandCase
 from tests.support.servers.cluster import until
 from tests.support.servers.processes import HANG_S, TwistedkvProcess, free_ports
@@ -39,12 +41,13 @@ class ConnectionTests(CommandCase):
     def setUp(self) -> None:
         super().setUp()
         (self.server,) = self.start(TwistedkvProcess, plaintext=True)
-        (self.port,) = free_ports(1)
+        self.port, self.dns_port = free_ports(2)
 
     def serve(self, soft_limit: int, hard_limit: int) -> HTTPConnection:
         """Returns a connection that it has answered."""
         limited = f'ulimit -S -n {soft_limit} && ulimit -H -n {hard_limit} && exec "$@"'
         command = [sys.executable, "-m", "twistedkv.cli", "service", "serve", f"--http=:{self.port}"]
+        command.append(f"--dns=:{self.dns_port}")
         log = self.enterContext(self.path("log").open("wb"))
         process = subprocess.Popen(["sh", "-c", limited, "sh", *command], env=self.environment(), stderr=log)
         self.enterContext(process)
@@ -86,3 +89,17 @@ class ConnectionTests(CommandCase):
         self.connect().request("GET", "/instances")
         self.assertEqual(len(self.get(connection, "/instances")["instances"]), 40)
         self.assertEqual(len(self.get(connection, "/v1/health/service/web")), 40)
+
+    def test_dns_over_tcp(self) -> None:
+        """Queries that are sent together are all answered, although their responses exceed the buffer."""
+        self.put_all({f"services/web/{port}": f"127.0.0.1:{port}" for port in range(1, 101)})
+        self.serve(200, 200)
+        message = dns.Message()
+        message.queries = [dns.Query(b"web.service.internal", dns.SRV)]
+        query = message.toStr()
+        client = self.enterContext(socket.create_connection(("127.0.0.1", self.dns_port), HANG_S))
+        client.sendall(50 * (len(query).to_bytes(2) + query))
+        responses = self.enterContext(client.makefile("rb"))
+        for _ in range(50):
+            message.fromStr(responses.read(int.from_bytes(responses.read(2))))
+        self.assertEqual({each.payload.port for each in message.answers}, set(range(1, 101)))
