@@ -95,6 +95,27 @@ def replace_file(path: Path, content: bytes, mode: int = 0o600, access: Access |
             access.give_to(file)
 
 
+def overwrite_file(path: Path, content: bytes, mode: int | None = None) -> None:
+    """Write a file that cannot be replaced, durably but not atomically. It keeps its mode unless one is given.
+
+    The file is cut only afterwards, so a reader never finds it empty, and the old content always fits again.
+    """
+    descriptor = os.open(path, os.O_WRONLY | os.O_NOFOLLOW)  # root must not follow a link that a user has put here
+    try:
+        with open(descriptor, "wb") as file:
+            before = stat.S_IMODE(os.fstat(descriptor).st_mode)
+            after = before if mode is None else mode
+            if before & after != before:
+                os.fchmod(descriptor, before & after)  # before the new content can be read
+            file.write(content)
+            file.truncate()
+            if stat.S_IMODE(os.fstat(descriptor).st_mode) != after:
+                os.fchmod(descriptor, after)
+            os.fsync(descriptor)
+    except OSError as error:
+        raise OSError(error.errno, error.strerror, str(path)) from None
+
+
 def keep_private(path: Path) -> None:
     """Remove other users' permissions from ``path`` and, if it is a directory, from everything in it.
 

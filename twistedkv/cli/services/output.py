@@ -24,7 +24,7 @@ from twistedkv.cli.failures import CommandError, Status
 from twistedkv.cli.programs import Program
 from twistedkv.cli.services.following import say
 from twistedkv.fileaccess import Access
-from twistedkv.privatefiles import OTHERS, creating, sync_directory
+from twistedkv.privatefiles import OTHERS, creating, overwrite_file, sync_directory
 from twistedkv.reactor import Reactor
 from twistedkv.waiting.deferreds import first_of
 
@@ -166,7 +166,7 @@ class Output:
             else:
                 sync_directory(self.path.parent)
                 return
-        _overwrite(self.path, source.read_bytes(), mode)
+        overwrite_file(self.path, source.read_bytes(), mode)
         source.unlink()
 
     def _restore(self, old: Path, access: Access | None) -> None:
@@ -236,26 +236,8 @@ def _create(path: Path, content: bytes, access: Access) -> None:
         access.give_to(file)
 
 
-def _overwrite(path: Path, content: bytes, mode: int | None) -> None:
-    """The file is cut only afterwards, so a reader never finds it empty, and the old content always fits again."""
-    descriptor = os.open(path, os.O_WRONLY | os.O_NOFOLLOW)  # root must not follow a link that a user has put here
-    try:
-        with open(descriptor, "wb") as file:
-            before = _mode_of(descriptor)
-            after = before if mode is None else mode
-            if before & after != before:
-                os.fchmod(descriptor, before & after)  # before the new content can be read
-            file.write(content)
-            file.truncate()
-            if _mode_of(descriptor) != after:
-                os.fchmod(descriptor, after)
-            os.fsync(descriptor)
-    except OSError as error:
-        raise OSError(error.errno, error.strerror, str(path)) from None
-
-
-def _mode_of(file: Path | int) -> int:
-    return stat.S_IMODE(os.stat(file).st_mode)
+def _mode_of(path: Path) -> int:
+    return stat.S_IMODE(path.stat().st_mode)
 
 
 def _may_change_mode(path: Path) -> bool:

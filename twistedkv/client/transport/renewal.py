@@ -7,6 +7,7 @@ Twisted, so this module imports Twisted late.
 
 from __future__ import annotations
 
+import errno
 import os
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
@@ -28,6 +29,7 @@ if TYPE_CHECKING:
 ASK_S: Final = 600.0  # between two questions to the cluster, which may be replacing its CA
 LOOK_S: Final = 10.0  # between two looks at the files, which another process may renew
 _CLOSE_S: Final = 2.0  # how long the end of a short program waits for a renewal
+_IRREPLACEABLE: Final = (errno.EBUSY, errno.EROFS, errno.EACCES)  # a mount point, or a file in a read-only directory
 
 
 class Renewable(Protocol):
@@ -185,8 +187,14 @@ def _replace(name: str, content: bytes, like: str = "") -> None:
         like: the file that has the access rules, if this one may be missing.
     """
     from twistedkv.fileaccess import Access
-    from twistedkv.privatefiles import replace_file
+    from twistedkv.privatefiles import overwrite_file, replace_file
 
     path = Path(name).resolve()
-    if not path.exists() or path.read_bytes() != content:
+    if path.exists() and path.read_bytes() == content:
+        return
+    try:
         replace_file(path, content, access=Access.of(Path(like or path)))
+    except OSError as error:
+        if error.errno not in _IRREPLACEABLE or not os.access(path, os.W_OK):
+            raise
+        overwrite_file(path, content)

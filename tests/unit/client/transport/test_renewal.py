@@ -71,6 +71,24 @@ class RenewalTests(SynchronousTestCase):
         self.assertEqual((self.certificate.read_bytes(), self.ca.read_bytes()), (b"new\n", self.new_ca + added))
         self.assertEqual(self.certificate.stat().st_mode & 0o777, 0o640)
 
+    def test_mount_points(self) -> None:
+        """Files that cannot be replaced are overwritten, but not because the disk is full."""
+
+        def refuse(source: Path, target: Path) -> None:
+            if target in (self.ca.resolve(), self.certificate.resolve()):
+                raise OSError(number, os.strerror(number))
+            source.rename(target)
+
+        self.patch(Path, "replace", refuse)
+        before = self.ca.read_bytes()
+        number = errno.ENOSPC
+        self.failureResultOf(self.renewal.renew(), OSError)
+        self.assertEqual(self.ca.read_bytes(), before)
+        number = errno.EBUSY
+        self.successResultOf(self.renewal.renew())
+        self.assertEqual((self.certificate.read_bytes(), self.ca.read_bytes()), (b"new\n", self.new_ca))
+        self.assertEqual(list(self.ca.parent.glob("*.new")), [])
+
     def test_shared_with_another_cluster(self) -> None:
         """A CA of the same name stays where it is, through a replacement that ends after the certificate's renewal."""
         other, old = ensure_certificates(self.home / "other").ca.certificate.read_bytes(), self.ca.read_bytes()
