@@ -162,6 +162,8 @@ class LineTests(_Case):
             "a {% if 1 -%}\n b {% endif +%}\nc {#- d -#}\ne",
             "a {\n{%- for n in 1, 2 %}\n  {{ n }};\n{%- endfor %}\n}\n",
             "{%- for n in 1, 2 %}\n{{ n }}\n{%- endfor %}\nb",
+            "{% for n in 1, 2 %}\n  {{ n }}{% if n > 1 %}!{% else %}?{% endif %}{% endfor %}\nb",
+            "{% for n in 1, 2 %}\n{{ n }}{% else %}none{% endfor %}\nb",
         ):
             expected = Environment(keep_trailing_newline=True).from_string(source).render()
             self.assertEqual(self.render(source), expected)
@@ -179,6 +181,12 @@ class LineTests(_Case):
             "{% include 'no' ignore missing %}\n{%- set a = 1 %}",
         ):
             self.assertEqual(self.render(f"a\n{line}\n  b\n"), "a\n  b\n", line)
+
+    def test_loops_without_more_lines(self) -> None:
+        """Rounds that end their own lines get no further line end, nor do those that are joined by a sign."""
+        self.assertEqual(self.render("{% for n in 1, 2 %}\n{{ n }}\n{% else %}none{% endfor %}"), "1\n2\n")
+        self.assertEqual(self.render("{% for n in 1, 2 %}\n{{ n }}\n{%- endfor %}"), "12")
+        self.assertEqual(self.render("{% for n in 1, 2 -%}\n{{ n }}{% endfor %}"), "12")
 
     def test_numbers_in_errors(self) -> None:
         """Errors have the line of the file."""

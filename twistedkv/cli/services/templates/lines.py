@@ -106,7 +106,7 @@ class _Insertions:
         self._texts: dict[int, str] = {}  # by position
         self._line = _Line()
         self._interrupted: list[_Line] = []  # by a tag that captures
-        self._loops: list[_Tag] = []
+        self._branches: list[_Tag] = []  # the open tags if, for and else
         self._blocks: list[_Tag] = []
         self._extends = False  # then the outermost blocks are written by another file
 
@@ -129,13 +129,10 @@ class _Insertions:
         elif tag.name == "endblock" and self._blocks:
             block = self._blocks.pop()
             tag.opening = block if self._blocks or not self._extends else None
-        elif tag.name == "for":
-            self._loops.append(tag)
-        elif tag.name == "endfor" and self._loops:
-            loop = self._loops.pop()
-            # Between {%- for and {%- endfor, each round has only the line end after the first tag.
-            if self._line.has_text and self._sign_before(loop) == self._sign_before(tag) == "-":
-                self._keep_line_end(loop)
+        if tag.name in ("else", "endif", "endfor") and self._branches:
+            self._separate_rounds(self._branches.pop(), tag)
+        if tag.name in ("if", "for", "else"):
+            self._branches.append(tag)
         self._line.tags.append(tag)
         if self._is_trimmed(tag):
             self._end_line(tag)
@@ -148,6 +145,12 @@ class _Insertions:
             pieces += [self._source[start:position], text]
             start = position
         return "".join(pieces) + self._source[start:]
+
+    def _separate_rounds(self, first: _Tag, last: _Tag) -> None:
+        """If a loop ends within a line, only the line end after its first tag is between two rounds."""
+        is_joined_on_purpose = self._sign_before(last) == "-" and self._sign_before(first) != "-"
+        if first.name == "for" and self._line.has_text and not is_joined_on_purpose:
+            self._keep_line_end(first)
 
     def _end_line(self, last: _Tag) -> None:
         if self._line.has_text:
