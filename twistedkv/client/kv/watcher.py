@@ -57,6 +57,7 @@ class Watcher:
 
     def __init__(self, channel: Channel, request: WatchCreateRequest, *, is_quiet: bool = False) -> None:
         self._log = _no_log if is_quiet else _log
+        self._name = request.key.decode(errors="backslashreplace")
         self._channel = channel
         self._request = WatchCreateRequest()
         self._request.CopyFrom(request)
@@ -186,12 +187,11 @@ class Watcher:
             self._stream = None
         self._fragments = None
         if self._pause_s and not self._has_warned:  # not if the first attempt to resume succeeds
-            self._log.warn("cannot watch {key!r}, trying again: {reason}", key=self._request.key, reason=reason)
+            self._log.warn("cannot watch {key!r}, trying again: {reason}", key=self._name, reason=reason)
             self._has_warned, self._last_reason = True, reason
         self._pause_s = min(2 * self._pause_s or _FIRST_PAUSE_S, _LONGEST_PAUSE_S)
         if reason != self._last_reason:
-            key = self._request.key.decode(errors="backslashreplace")
-            self._log.info("resuming the watch of {key!r}: {reason}", key=key, reason=reason)
+            self._log.info("resuming the watch of {key!r}: {reason}", key=self._name, reason=reason)
             self._last_reason = reason
 
     def _receive(self, response: WatchResponse) -> WatchResponse | None:
@@ -207,7 +207,7 @@ class Watcher:
             return None
         self._fragments = None
         if self._has_warned:
-            self._log.info("the watch of {key!r} works again", key=self._request.key)
+            self._log.info("the watch of {key!r} works again", key=self._name)
         self._pause_s, self._last_reason, self._has_warned = 0.0, "", False
         self._newest = max(self._newest, response.header.revision)
         request = self._request
