@@ -9,6 +9,7 @@ import shutil
 import subprocess
 import threading
 import time
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import replace
@@ -18,12 +19,15 @@ from urllib.request import urlopen
 
 from tests import ROOT
 from tests.support.documentation import DocumentationCase, blocks
+from tests.support.pauses import Pauses
 from tests.support.programs import require
 from tests.support.servers.cluster import until
 from tests.support.servers.processes import HANG_S, ServerProcess, free_ports
+from twistedkv.client.discovery.contact import GRACE_S
 
 _AIM_S: Final = 2.0  # for an instance to be gone, in addition to the intervals
 _PROMETHEUS_S: Final = 11.0  # its refresh_interval, and two queues that it empties every five seconds
+_RESTART_ROUNDS: Final = 5  # a round in which the machine has paused is repeated
 _PORTS: Final = (8080, 8081, 8082, 8083, 8084, 8085, 8500, 8600)
 
 
@@ -59,11 +63,12 @@ class ServicesPageCase(DocumentationCase):
         self.run_block(replace(member, code=member.code.partition("twistedkv")[0]) if self.server else member)
         self._scripts = {8081: first.script, 8082: second.script, 8083: third.script}
         self._instances = {port: self.register(script) for port, script in self._scripts.items()}
-        for block in (serve, prometheus):
-            self._spawn(block.script)
+        _, serve_log = self._spawn(serve.script)
+        self._spawn(prometheus.script)
         until("DNS has the instances", lambda: self.in_dns() == set(self._scripts))
         _, self._nginx_log = self._spawn(nginx.script)
-        self._spawn(f"until [ -s nginx.pid ]; do sleep 0.1; done\n{render.script}")
+        _, render_log = self._spawn(f"until [ -s nginx.pid ]; do sleep 0.1; done\n{render.script}")
+        self._reader_logs = (serve_log, render_log)
         until("nginx answers", lambda: self.get(self.ports[8080], "/") == b"hello\n")
         for block in others:
             self.run_block(block)
@@ -102,24 +107,47 @@ class ServicesPageCase(DocumentationCase):
         killed = self.register("tkv service register web 127.0.0.1:8085 --ttl 2s")
         everybody = {8081, 8082, 8083, 8084, 8085}
         until("all know all", lambda: self.in_prometheus() == self.in_nginx() == self.in_dns() == everybody)
+        pauses = self.enterContext(Pauses())
         self._instances[8083].terminate()
         healthy.unlink()
         killed.kill()
         began_s = time.monotonic()
 
-        def left_s(intervals_s: float) -> float:
-            return began_s + _AIM_S + intervals_s - time.monotonic()
+        def in_time(what: str, condition: Callable[[], bool], intervals_s: float) -> None:
+            def holds() -> bool:
+                spent_s = time.monotonic() - began_s - pauses.total_s() - self._grace_s()
+                if condition():
+                    return True
+                self.assertLess(spent_s, _AIM_S + intervals_s, f"too late: {what}")
+                return False
+
+            until(what, holds)
 
         def is_gone(port: int) -> bool:
             return port not in self.in_nginx() | self.in_dns()
 
         for port, intervals_s in ((8083, 0.25), (8084, 2.25), (8085, 2.25)):  # --settle, and two checks or the TTL
-            until(f"{port} has left DNS and nginx", partial(is_gone, port), left_s(intervals_s))
+            in_time(f"{port} has left DNS and nginx", partial(is_gone, port), intervals_s)
         with ThreadPoolExecutor(1) as pool:  # meanwhile, because Prometheus is slow
-            restarts = pool.submit(self._restart_under_load)
-            until("they have left Prometheus", lambda: self.in_prometheus() <= {8081, 8082}, left_s(2 + _PROMETHEUS_S))
+            restarts = pool.submit(self._check_restarts, pauses)
+            in_time("they have left Prometheus", lambda: self.in_prometheus() <= {8081, 8082}, 2 + _PROMETHEUS_S)
             restarts.result()
         self.assertIn(b'"1"', self.get(self.prometheus_port, "/api/v1/query?query=last_over_time(greetings_total[5m])"))
+
+    def _grace_s(self) -> float:
+        """A reader that has stalled takes that for an outage, and says that it keeps an instance for longer."""
+        return GRACE_S if any("after an outage" in log.read_text() for log in self._reader_logs) else 0.0
+
+    def _check_restarts(self, pauses: Pauses) -> None:
+        """No request reaches a stopped instance, unless a pause of the machine has used up its drain."""
+        for _ in range(_RESTART_ROUNDS):
+            paused_s, known = pauses.total_s(), len(self._nginx_log.read_text())
+            self._restart_under_load()
+            log = self._nginx_log.read_text()[known:]  # nginx hides a failed request by trying the next instance
+            if not self._named(log) & {8081, 8082}:
+                return
+            self.assertGreater(pauses.total_s(), paused_s, log)
+        self.fail(log)
 
     def _restart_under_load(self) -> None:
         done = threading.Event()
@@ -142,5 +170,3 @@ class ServicesPageCase(DocumentationCase):
             finally:
                 done.set()
             self.assertGreater(min(each.result() for each in loads), 10)
-        log = self._nginx_log.read_text()  # nginx hides a failed request by sending it to the next instance
-        self.assertEqual(self._named(log) & {8081, 8082}, set(), log)
