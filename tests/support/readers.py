@@ -54,6 +54,10 @@ class ReaderCase(MemoryCommandCase):
     def sicken(self, port: int) -> None:
         self._withdraw(Report(web(port), FAILING))
 
+    def report(self, port: int, output: str) -> None:
+        """The check of an instance still passes, with another output."""
+        self.call(TXN, TxnRequest(success=[self._put(Report(web(port), (CheckResult("http", True, output),)))]))
+
     def disable(self, port: int) -> None:
         self.put(maintenance_key(web(port)).decode(), "new disk")
 

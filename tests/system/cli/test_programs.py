@@ -302,6 +302,15 @@ class RenderTests(Case):
         self.expect_end(0)
         self.assertEqual(self.files(), {"out": "edited\n"})
 
+    def test_hangup(self) -> None:
+        """SIGHUP writes the file without waiting for ``--settle``, and does not end the command."""
+        self.tkv("render", "template", "out", "--watch", "--settle=1h", "--", "cat", "out")
+        self.expect("new 0")
+        self.kv.put("a", "newer")
+        self.expect("newer 0", after=signal.SIGHUP)
+        self.command.terminate()
+        self.expect_end(0)
+
 
 class LateSignalTests(Case):
     def test_run(self) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import click
 from twisted.internet.defer import Deferred
@@ -94,29 +94,35 @@ def text_of(key: bytes, value: bytes) -> str:
         raise CommandError(f"the value of {printable(key)} is not text in UTF-8") from None
 
 
+class _Keys(NamedTuple):
+    name: bytes
+    is_prefix: bool
+    ending: bytes = b""
+
+
 class Reading:
     """Keys as of one revision, which is that of the first read."""
 
     def __init__(self, channel: Channel) -> None:
         self._channel = channel
         self._revision = 0
-        self._read: dict[tuple[bytes, bool], dict[bytes, bytes]] = {}  # by key or prefix, and whether it is a prefix
+        self._read: dict[_Keys, dict[bytes, bytes]] = {}
 
     async def read(self, name: bytes, is_prefix: bool) -> dict[bytes, bytes]:
         """The value of one key, or those of all keys with a prefix."""
         found = self.known(name, is_prefix)
-        if found is None:
-            reader = RangeReader(self._channel, name, self._revision, is_prefix=is_prefix)
-            found = {pair.key: pair.value async for page in reader.pages() for pair in page}
-            self._read[name, is_prefix], self._revision = found, reader.revision
-        return found
+        return await self._fetch(_Keys(name, is_prefix)) if found is None else found
+
+    async def read_ending(self, prefix: bytes, ending: bytes) -> dict[bytes, bytes]:
+        """The values of the keys with a prefix and an ending. Changes of other keys with the prefix do not count."""
+        return await self._fetch(_Keys(prefix, True, ending))
 
     def known(self, name: bytes, is_prefix: bool) -> dict[bytes, bytes] | None:
         """Like :meth:`read`, if that needs no request."""
-        if (name, is_prefix) in self._read:
-            return self._read[name, is_prefix]
+        if _Keys(name, is_prefix) in self._read:
+            return self._read[_Keys(name, is_prefix)]
         for length in range(len(name) + 1):
-            around = self._read.get((name[:length], True))
+            around = self._read.get(_Keys(name[:length], True))
             if around is not None:
                 if is_prefix:
                     return {key: value for key, value in around.items() if key.startswith(name)}
@@ -138,18 +144,25 @@ class Reading:
                 timer.reset(max(0.0, min(settle_s, latest_s - clock.seconds())))
 
         try:
-            await first_of(settled, *(Deferred.fromCoroutine(self._watch(*each, changed)) for each in self._read))
+            await first_of(settled, *(Deferred.fromCoroutine(self._watch(each, changed)) for each in self._read))
         finally:
             if timer is not None and timer.active():
                 timer.cancel()
 
-    async def _watch(self, name: bytes, is_prefix: bool, changed: Callable[[], None]) -> None:
+    async def _fetch(self, keys: _Keys) -> dict[bytes, bytes]:
+        reader = RangeReader(self._channel, keys.name, self._revision, is_prefix=keys.is_prefix)
+        pairs = [pair async for page in reader.pages() for pair in page if pair.key.endswith(keys.ending)]
+        found = {pair.key: pair.value for pair in pairs}
+        self._read[keys], self._revision = found, reader.revision
+        return found
+
+    async def _watch(self, keys: _Keys, changed: Callable[[], None]) -> None:
         """Returns if the watch cannot go on, for example after a compaction. Reading again shows the reason."""
-        start, end = prefix_range(name) if is_prefix else (name, b"")
+        start, end = prefix_range(keys.name) if keys.is_prefix else (keys.name, b"")
         request = WatchCreateRequest(key=start, range_end=end, start_revision=self._revision + 1)
-        with suppress(KVError), Watcher(self._channel, request) as watcher:
+        with suppress(KVError), Watcher(self._channel, request, is_quiet=bool(keys.ending)) as watcher:
             async for response in watcher:
-                if response.events:
+                if any(event.kv.key.endswith(keys.ending) for event in response.events):
                     changed()
         await deferLater(self._channel.reactor, _PAUSES_S[0])
 

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 import click
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import Deferred, DeferredQueue
 
 from twistedkv.cli.command import Command
 from twistedkv.cli.failures import CommandError, Status
@@ -41,7 +41,7 @@ def _octal(_: click.Context, __: click.Parameter, text: str | None) -> int | Non
 @click.argument("template", type=click.Path(exists=True, dir_okay=False, path_type=Path))
 @click.argument("output", type=click.Path(dir_okay=False, allow_dash=True))
 @program_argument
-@click.option("--watch", is_flag=True, help="Write the file again whenever the keys or the template have changed.")
+@click.option("--watch", is_flag=True, help="Write the file again when keys or the template change, and at SIGHUP.")
 @click.option(
     "--check",
     default="",
@@ -98,6 +98,8 @@ async def render_command(
     if not watch:
         await file.write(await render_once(channel, Template(template)))
         return
+    hangups = DeferredQueue[None]()
     with SignalInbox(channel.reactor) as signals:
-        following = Deferred.fromCoroutine(follow(channel, Template(template), file, times["settle_s"]))
-        await run_until(following, Deferred.fromCoroutine(signals.until_stop(None)))
+        following = Deferred.fromCoroutine(follow(channel, Template(template), file, times["settle_s"], hangups))
+        stopping = Deferred.fromCoroutine(signals.until_stop(None, on_hangup=lambda: hangups.put(None)))
+        await run_until(following, stopping)

@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine
-from contextlib import suppress
 from functools import partial
 from typing import Any, Final, TypeVar
 
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import Deferred, DeferredQueue
 from twisted.internet.task import deferLater
 from twisted.internet.threads import blockingCallFromThread
 
@@ -36,8 +35,13 @@ async def render_once(channel: Channel, template: Template) -> bytes:
     return await _Rendering(channel, None).render(template)
 
 
-async def follow(channel: Channel, template: Template, file: Output, settle_s: float) -> None:
+async def follow(
+    channel: Channel, template: Template, file: Output, settle_s: float, requests: DeferredQueue[None]
+) -> None:
     """Keep the file current. An instance that leaves waits neither for ``settle_s`` nor for the pause after a failure.
+
+    Args:
+        requests: for another attempt, which does not wait either.
 
     Raises:
         KVError: the first attempt was refused.
@@ -47,6 +51,7 @@ async def follow(channel: Channel, template: Template, file: Output, settle_s: f
     try:
         while True:
             began_s, rendering = clock.seconds(), _Rendering(channel, catalogs)
+            requests.pending.clear()  # this attempt serves all that have arrived so far
             waits: list[Deferred[Any]] = []
             try:
                 content = await rendering.render(template)
@@ -65,7 +70,7 @@ async def follow(channel: Channel, template: Template, file: Output, settle_s: f
                 rendering.reading.until_changed(settle_s),
                 *(catalogs.until_departure(name, found) for name, found in rendering.found.items()),
             ]
-            await first_of(*waits, *map(Deferred.fromCoroutine, changes))
+            await first_of(requests.get(), *waits, *map(Deferred.fromCoroutine, changes))
             await deferLater(clock, max(0.0, began_s + MIN_INTERVAL_S - clock.seconds()))
     finally:
         await catalogs.close(except_for=set())
@@ -132,11 +137,16 @@ class _Rendering:
     def __init__(self, channel: Channel, catalogs: _Catalogs | None) -> None:
         self._reactor = channel.reactor
         self._catalogs = catalogs
+        self._denied: list[bytes] = []  # prefixes of statuses
         self.reading = Reading(channel)
         self.found: dict[str, list[Instance]] = {}
 
     async def render(self, template: Template) -> bytes:
-        return await in_thread(self._reactor, partial(template.render, Functions(self._read, self._find)))
+        content = await in_thread(self._reactor, partial(template.render, Functions(self._read, self._find)))
+        if self._denied and self._catalogs is None:  # a catalog says it itself
+            prefixes = ", ".join(prefix.decode() for prefix in self._denied)
+            say(f"to leave out disabled instances, grant the permission to read {prefixes}")
+        return content
 
     def _read(self, name: bytes, is_prefix: bool) -> dict[bytes, bytes]:
         known = self.reading.known(name, is_prefix)
@@ -156,11 +166,12 @@ class _Rendering:
         return self.found[name]
 
     def _maintenance(self, folder: bytes) -> dict[bytes, bytes]:
-        """The reports are left out: parsing them takes time, and does not change which instances pass."""
-        with suppress(PermissionDeniedError):
-            pairs = self._read(STATUSES + folder, True)
-            return {key: value for key, value in pairs.items() if key.endswith(b"/maintenance")}
-        return {}
+        """The reports are left out. They change no file, but each one would put off the end of ``--settle``."""
+        try:
+            return self._wait_for(partial(self.reading.read_ending, STATUSES + folder, b"/maintenance"))
+        except PermissionDeniedError:
+            self._denied.append(STATUSES + folder)
+            return {}
 
     def _wait_for(self, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
         def begin() -> Any:

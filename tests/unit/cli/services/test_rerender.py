@@ -8,17 +8,23 @@ from pathlib import Path
 from queue import SimpleQueue
 from typing import Any, cast
 
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import Deferred, DeferredQueue
 from twisted.internet.threads import blockingCallFromThread
 
-from tests.support.readers import ReaderCase
+from tests.support.readers import ReaderCase, web
 from twistedkv.cli.failures import CommandError
 from twistedkv.cli.services import following, rerender
 from twistedkv.cli.services.output import Output
 from twistedkv.cli.services.templates import Template
 from twistedkv.client.concurrency.checks import in_thread
 from twistedkv.client.discovery.contact import GRACE_S
+from twistedkv.client.kv.instances import SERVICES
+from twistedkv.client.kv.statuses import maintenance_key
+from twistedkv.pb.auth_pb2 import Permission
+from twistedkv.pb.methods import RANGE
+from twistedkv.protocols.rpc import Call, ServerMethod
 from twistedkv.reactor import Reactor
+from twistedkv.state.auth.caller import Caller
 
 WEB = '{{ service("web") | map(attribute="port") | join(" ") }}'
 ALL = '{{ services().web | map(attribute="port") | join(" ") }}'
@@ -31,6 +37,8 @@ class RerenderTests(ReaderCase):
         super().setUp()
         self.written: list[str] = []
         self.attempts_s: list[float] = []
+        self.said: list[str] = []
+        self.requests = DeferredQueue[None]()
         self.refuses = False
         self.path = Path("output")
         self._thread_runs = False
@@ -39,7 +47,7 @@ class RerenderTests(ReaderCase):
         self.patch(rerender, "in_thread", self._in_thread)
         self.patch(rerender, "blockingCallFromThread", self._block)
         for module in (rerender, following):
-            self.patch(module, "say", lambda _: None)
+            self.patch(module, "say", self.said.append)
         self.register(1, 2, 3)
 
     def _in_thread(self, reactor: Reactor, function: Callable[[], bytes]) -> Deferred[bytes]:
@@ -77,7 +85,8 @@ class RerenderTests(ReaderCase):
         return Template(path)
 
     def follow(self, text: str, settle_s: float = 0.25) -> None:
-        running = self.background(rerender.follow(self.channel(), self.template(text), cast(Output, self), settle_s))
+        file = cast(Output, self)
+        running = self.background(rerender.follow(self.channel(), self.template(text), file, settle_s, self.requests))
         self.advance(1)
         self.assertNoResult(running)
 
@@ -91,6 +100,48 @@ class RerenderTests(ReaderCase):
         self.disable(2)
         self.advance(0.5)
         self.assertEqual(self.written, ["2 3", "3"])
+
+    def test_no_permission_for_statuses(self) -> None:
+        """A single render works without it, and names the prefixes in one line."""
+        self.member.add_user("ann", Permission(permType=Permission.READ, key=SERVICES, range_end=b"services0"))
+        self.member.enable_auth()
+        method = self.cluster.methods[RANGE.path]
+
+        def as_ann(call: Call) -> None:
+            call.caller = Caller("ann", self.member.applier.auth.revision)
+            method.handler(call)
+
+        self.cluster.replace(ServerMethod(method, as_ann))
+        once = self.begin(rerender.render_once(self.channel(), self.template(WEB + '{{ service("db") }}')))
+        self.advance(0.1)
+        self.assertEqual((self.successResultOf(once), len(self.said)), (b"1 2 3[]", 1))
+        self.assertIn("service-status/web/, service-status/db/", self.said[0])
+
+    def test_reports(self) -> None:
+        """New outputs of checks cause no attempt and delay no new instance. The end of a maintenance counts."""
+        self.disable(1)
+        self.follow(WEB, settle_s=1)
+        self.register(4)
+        registered_s = self.cluster.reactor.seconds()
+        for step in range(20):
+            self.report(2, f"took {step} ms")
+            self.advance(0.5)
+        self.assertEqual([round(each - registered_s) for each in self.attempts_s[1:]], [1])
+        self.delete(maintenance_key(web(1)).decode())
+        self.advance(1.5)
+        self.assertEqual(self.written, ["2 3", "2 3 4", "1 2 3 4"])
+
+    def test_requests(self) -> None:
+        """A request does not wait for ``--settle``. Those that arrive together cause one attempt."""
+        self.follow(WEB, settle_s=10)
+        self.register(4)
+        self.requests.put(None)
+        self.advance(0.1)
+        self.assertEqual(self.written, ["1 2 3", "1 2 3 4"])
+        for _ in range(5):
+            self.requests.put(None)
+        self.advance(5)
+        self.assertEqual(len(self.attempts_s), 3)
 
     def test_only_departures_hurry(self) -> None:
         """New instances and keys wait for ``--settle``. An instance that leaves does not."""
