@@ -142,6 +142,7 @@ class HttpTests(ProbeCase):
         await self.fails("closed", f"http://{self.answering(b'')}")
         await self.fails("not HTTP", f"http://{self.answering(b'SSH-2.0')}")
         await self.fails("0.05 s", f"http://{self.silent()}", timeout_s=0.05)
+        await self.fails("http://", f"https://{self.answering()}", verify=False)
         closed = self.keep(socket.socket())
         closed.bind(("127.0.0.1", 0))
         await self.fails("refused", f"http://127.0.0.1:{closed.getsockname()[1]}")
@@ -161,6 +162,14 @@ class HttpTests(ProbeCase):
         Path(ca.certificate).replace(other.certificate)
         await self.until(lambda: health.result.is_passing)
         self.assertEqual(asked[-1], "web.example")
+
+    @deferred
+    async def test_redirect(self) -> None:
+        """It passes and is not followed, so the headers reach no other server. Neither do they reach a proxy."""
+        other = self.answering()
+        self.patch(os, "environ", {**os.environ, "http_proxy": f"http://{other}", "no_proxy": ""})
+        address = self.answering(f"HTTP/1.1 302 Found\r\nLocation: http://{other}/\r\n\r\n".encode())
+        self.assertEqual((await self.first(f"http://{address}"), len(self.requests)), ((True, "HTTP/1.1 302 Found"), 1))
 
     @deferred
     async def test_all_addresses(self) -> None:
@@ -266,12 +275,21 @@ class CommandTests(ProbeCase):
     async def test_few_at_a_time(self) -> None:
         """The others wait, and then run."""
         self.patch(runners, "MAX_COMMANDS", 2)
+        self.patch(runners, "_NEW_COMMAND_S", HANG_S)
         command = f"cd {self.directory}; mkdir one || mkdir two || exit; sleep 0.05; rmdir two || rmdir one"
         results: list[CheckResult] = []
         for _ in range(6):
             self.follow(Check(command, interval_s=3600, timeout_s=HANG_S), results.append)
         await self.until(lambda: len(results) == 6)
         self.assertEqual([each.output for each in results if not each.is_passing], [])
+
+    @deferred
+    async def test_hanging_commands(self) -> None:
+        """They do not keep the others from running until their time is over."""
+        self.patch(runners, "MAX_COMMANDS", 1)
+        self.patch(runners, "_NEW_COMMAND_S", 0.05)
+        self.follow(Check("sleep 3600", timeout_s=3600))
+        self.assertEqual(await self.first("true"), (True, "exit status 0"))
 
     def test_end_of_the_process(self) -> None:
         """A command that hangs does not outlive the program."""

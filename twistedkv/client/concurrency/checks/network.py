@@ -13,13 +13,14 @@ from collections.abc import Sequence
 from typing import Final
 
 from twistedkv.client.concurrency.checks.names import Address
-from twistedkv.client.concurrency.checks.outcomes import Excerpt, NoAnswerError
+from twistedkv.client.concurrency.checks.outcomes import Excerpt, FailedError, NoAnswerError
 from twistedkv.client.concurrency.checks.steps import Steps, Wait
 from twistedkv.client.concurrency.checks.targets import Target
 
 MAX_ANSWER_BYTES: Final = 64 * 1024
 
 _READ_BYTES: Final = 16 * 1024  # a whole TLS record; no wait would notice a rest that OpenSSL has already read
+_NOT_TLS: Final = ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE")  # by the version of OpenSSL
 _NO_SUCH_NETWORK: Final = (errno.EAFNOSUPPORT, errno.EADDRNOTAVAIL, errno.ENETUNREACH)
 
 
@@ -103,6 +104,12 @@ def _shake_hands(connection: ssl.SSLSocket) -> Steps[None]:
             yield Wait(connection.fileno())
         except ssl.SSLWantWriteError:
             yield Wait(connection.fileno(), to_write=True)
+        except ssl.SSLError as error:
+            if error.reason in _NOT_TLS:
+                raise FailedError(
+                    "the answer is not TLS; check the port, and whether it needs http:// or grpc://"
+                ) from None
+            raise
 
 
 def send(connection: socket.socket, data: bytes) -> Steps[None]:

@@ -9,9 +9,14 @@ from typing import Final
 
 from twisted.internet.defer import TimeoutError
 
+from twistedkv.config.redaction import without_secrets
+
 MAX_OUTPUT_BYTES: Final = 1024
 
 _MIN_SECRET_LENGTH: Final = 6  # hiding values such as "1" or "true" would garble every output
+_MAX_ESCAPE_BYTES: Final = 8  # of one character, as in &percnt;
+_MARGIN: Final = 256  # the password of a URL is recognized by what follows it
+_SECRET_HEADER: Final = re.compile(r"((?:authorization|cookie): )[^\r\n]+", re.IGNORECASE)  # as curl -v prints it
 _UNPRINTABLE: Final = re.compile("[\x00-\x08\x0b-\x1f\x7f-\x9f\ud800-\udfff]")  # not tabs and line feeds
 _HIDDEN: Final = re.compile("\0+")
 
@@ -32,7 +37,7 @@ class CannotCheckError(OSError):
 
 
 class Excerpt:
-    """Makes output fit to be stored and shown: short, printable, and without the secrets of the check.
+    """Makes output fit to be stored and shown: short, printable, and without secrets or the passwords of URLs.
 
     Args:
         secrets: what the check sends. A target may repeat it, for example on an error page.
@@ -42,16 +47,28 @@ class Excerpt:
     """
 
     def __init__(self, secrets: Iterable[str] = ()) -> None:
-        self._secrets = sorted({each for each in secrets if len(each) >= _MIN_SECRET_LENGTH}, key=len, reverse=True)
-        self.needed_bytes = MAX_OUTPUT_BYTES + 4 * max(map(len, self._secrets), default=0)
+        hidden = {each for each in secrets if len(each) >= _MIN_SECRET_LENGTH}
+        self._patterns = [re.compile("".join(map(_spellings, each)), re.IGNORECASE) for each in hidden]
+        self.needed_bytes = MAX_OUTPUT_BYTES + _MARGIN + _MAX_ESCAPE_BYTES * max(map(len, hidden), default=0)
 
     def of(self, summary: str, output: bytes = b"") -> str:
         """``summary: output``, in at most :data:`MAX_OUTPUT_BYTES` of UTF-8."""
         details = output[: self.needed_bytes].decode(errors="replace")
         text = f"{summary}: {details}" if details.strip() else summary
         text = text.replace("\0", "\ufffd")
-        for secret in self._secrets:
-            text = text.replace(secret, "\0" * len(secret))  # of the same length, or a part that was cut would move up
+        # All are found before one is hidden, because they may overlap.
+        for start, end in [found.span() for pattern in self._patterns for found in pattern.finditer(text)]:
+            text = text[:start] + "\0" * (end - start) + text[end:]  # as long, or a part that was cut would move up
+        text = _SECRET_HEADER.sub(r"\1***", without_secrets(text[: MAX_OUTPUT_BYTES + _MARGIN]))
         text = _HIDDEN.sub("***", text[:MAX_OUTPUT_BYTES])
         text = _UNPRINTABLE.sub("\ufffd", text.replace("\r", ""))
         return text.encode()[:MAX_OUTPUT_BYTES].decode(errors="ignore").strip()
+
+
+def _spellings(character: str) -> str:
+    """A pattern for a character as it is, and as it is escaped in URLs (also repeatedly), HTML and JSON."""
+    if character.isalnum():
+        return character
+    code = ord(character)
+    literal = "[ +]" if character == " " else re.escape(character)
+    return rf"(?:%(?:25)*{code:02x}|&#?\w{{2,6}};|\\u{code:04x}|\\?{literal})"

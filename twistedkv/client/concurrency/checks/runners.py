@@ -7,7 +7,6 @@ import errno
 import ssl
 from collections.abc import Callable
 from inspect import isawaitable, iscoroutinefunction
-from math import inf
 from typing import Final, Protocol
 from weakref import WeakValueDictionary
 
@@ -24,13 +23,14 @@ from twistedkv.client.concurrency.checks.threads import in_thread
 from twistedkv.client.concurrency.checks.timing import Batches, Gate, within
 from twistedkv.reactor import Reactor
 
-MAX_COMMANDS: Final = 8  # at a time, and as many again of those that are slow
+MAX_COMMANDS: Final = 8  # at a time, and as many again of those that are slow; see _NEW_COMMAND_S
 MAX_LOOKUPS: Final = 8
 MAX_NEW_CONNECTIONS: Final = 64
 MAX_NEW_PER_SERVER: Final = 4  # below the backlog of Python's own servers, which is 5
 
 _NEW_S: Final = 0.04  # for so long, a connection without an answer counts as new
 _NEW_TCP_S: Final = 0.02  # a TCP check never learns when the server has taken its connection out of the backlog
+_NEW_COMMAND_S: Final = 2.0  # then a command no longer counts, or a few with long time limits would stop all others
 _SLOW_S: Final = 0.5
 _OWN_ERRORS: Final = (errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.ENOBUFS, errno.EAGAIN)
 
@@ -67,7 +67,7 @@ class Shared:
         """A new runner. ``in_task``: an ``async`` function is written for asyncio."""
         probe = check.probe()
         if isinstance(probe, CommandProbe):
-            lanes = self._lanes.setdefault("commands", _Lanes(self.reactor, MAX_COMMANDS, inf))
+            lanes = self._lanes.setdefault("commands", _Lanes(self.reactor, MAX_COMMANDS, _NEW_COMMAND_S))
             return _CommandRunner(self.reactor, probe, check.timeout_s, lanes)
         if isinstance(probe, NetworkProbe):
             kind, host = probe.target.kind, probe.target.host
@@ -157,15 +157,17 @@ class _FunctionRunner:
         self._timeout_s = timeout_s
         self._in_task = in_task
         self._is_in_thread = False  # possibly after its time limit
+        self._is_awaited = False  # likewise, because a function can catch its cancellation
 
     async def run(self) -> str:
-        if self._is_in_thread:
+        if self._is_in_thread or self._is_awaited:
             raise NoAnswerError(self._timeout_s)
         await within(self._reactor, self._timeout_s, Deferred.fromCoroutine(self._call()))
         return ""
 
     async def _call(self) -> None:
         thread = None if iscoroutinefunction(self._function) else self._start_thread()
+        self._is_awaited = True
         try:
             result = self._function() if thread is None else await thread
             if isawaitable(result):
@@ -173,8 +175,12 @@ class _FunctionRunner:
                 result = await call_async(lambda: awaitable, self._in_task)
             if result is not None and not result:
                 raise FailedError(f"it has returned {result!r}")
+        except SystemExit as error:  # it would end the checks, and leave the last verdict for ever
+            raise FailedError(Excerpt().of(f"it has called sys.exit({error.code!r})")) from None
         except (Exception, asyncio.CancelledError) as error:  # whatever the program's function raises
             raise FailedError(Excerpt().of(str(error) or type(error).__name__)) from None
+        finally:
+            self._is_awaited = False
 
     def _start_thread(self) -> Deferred[object]:
         def call() -> object:

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import os
 import re
+from base64 import b64decode
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Final
 from urllib.parse import unquote, unquote_plus, urlsplit
@@ -32,6 +34,7 @@ _HEADER_NAME: Final = re.compile(r"[!#$%&'*+\-.^_`|~0-9A-Za-z]+")  # RFC 9110 §
 _METADATA_NAME: Final = re.compile(r"(?!grpc-|content-type$)[-_.0-9a-z]+")  # grpc/grpc doc/PROTOCOL-HTTP2.md
 _HEADER_VALUE: Final = re.compile("[ -~]*")
 _AUTHORITY: Final = re.compile(r"(?:\[(?P<ip>[0-9A-Fa-f:.]+)\]|(?P<name>(?:[\w-]{1,63}\.)*[\w-]{1,63})\.?)(?::\d+)?")
+_TOKEN_IN_PATH: Final = re.compile("[^/]{16,}")  # words such as "readiness" are shorter, and help in an output
 _FRAMING_HEADERS: Final = ("connection", "content-length", "keep-alive", "te", "transfer-encoding", "upgrade")
 
 
@@ -57,14 +60,22 @@ class Target:
     trust: Trust | None
 
     def secrets(self) -> Iterator[str]:
-        """The query and the values of the headers, also in the parts and forms in which a server may repeat them."""
-        values = [parameter.partition("=")[2] for parameter in self.query.split("&")]
-        for each in (self.query, *values):
+        """The query, long parts of the path and the values of the headers, and the parts that a server may repeat."""
+        parameters = self.query.split("&")
+        values = [each.partition("=")[2] for each in parameters]
+        tokens = _TOKEN_IN_PATH.findall(self.path) if self.kind == "http" else []
+        for each in (self.query, *parameters, *values, *tokens):
             yield from (each, unquote(each), unquote_plus(each))
         for each in self.headers.values():
             yield each
-            yield from (part.rstrip("=").rpartition("=")[2] for part in re.split("[,;]", each))  # of cookies
-            yield each.rpartition(" ")[2]  # without "Bearer"
+            for part in re.split("[,;]", each):  # of a list, such as cookies
+                yield from (part.strip(), part.partition("=")[2].strip('"= '))
+            scheme, _, credentials = each.partition(" ")
+            yield credentials.strip("= ")
+            if scheme.lower() == "basic":  # RFC 7617
+                with suppress(ValueError):
+                    user_and_password = b64decode(credentials).decode()
+                    yield from (user_and_password, *user_and_password.split(":", 1))
 
 
 def is_url(text: str) -> bool:

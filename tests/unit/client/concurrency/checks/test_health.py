@@ -7,7 +7,7 @@ from datetime import timedelta
 from functools import partial
 from typing import Any, cast
 
-from twisted.internet.defer import CancelledError, Deferred
+from twisted.internet.defer import CancelledError, Deferred, succeed
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -27,7 +27,7 @@ class HealthTests(SynchronousTestCase):
 
     async def database(self) -> object:
         self.runs += 1
-        if isinstance(self.answer, Exception):
+        if isinstance(self.answer, BaseException):
             raise self.answer
         if isinstance(self.answer, Deferred):
             try:
@@ -76,7 +76,7 @@ class HealthTests(SynchronousTestCase):
     def test_any_error(self) -> None:
         """Whatever a function raises is a failure with a short and valid output."""
         self.follow()
-        for error in (CancelledError(), ValueError("\ud800\x1b" + "é" * 5000)):
+        for error in (CancelledError(), SystemExit(1), ValueError("\ud800\x1b" + "é" * 5000)):
             ((is_passing, output),) = self.after(3, error)
             self.assertEqual((is_passing, output.isprintable()), (False, True))
             self.assertLessEqual(len(output.encode()), 1024)
@@ -85,6 +85,23 @@ class HealthTests(SynchronousTestCase):
         """It fails by its time limit, and does not keep the checks from ending."""
         self.follow()
         self.assertEqual(self.after(5.5, Deferred()), [(False, "no answer within 1 s")])
+
+    def test_function_that_goes_on(self) -> None:
+        """A function that is still running after its cancellation is not started again, but it is once it has ended."""
+        cleanups: list[Deferred[None]] = []
+
+        async def function() -> None:
+            try:
+                await (Deferred() if self.answer is None else succeed(None))
+            except CancelledError:
+                cleanups.append(Deferred())
+                await cleanups[-1]
+
+        self.health = Health(Check(function), cast(Any, self.clock), "web", False)
+        self.follow()
+        self.assertEqual((self.after(20, None), len(cleanups)), ([(False, "no answer within 1 s")], 1))
+        cleanups[0].callback(None)
+        self.assertEqual(self.after(1, True), [(True, "")])
 
     def test_cancelled_by_the_callback(self) -> None:
         """The callback may end the checks."""

@@ -3,6 +3,10 @@
 from __future__ import annotations
 
 import contextlib
+import html
+import json
+from base64 import b64encode
+from urllib.parse import quote, quote_plus
 
 from hypothesis import given
 from hypothesis import strategies as st
@@ -81,6 +85,31 @@ class ExcerptTests(SynchronousTestCase):
             excerpt.of("401", b"/?full=true&key=th%2Free%21 th/ree! token-one cookie-two example.org true"),
             "401: /?*** *** *** *** example.org true",
         )
+
+    def test_escaped_secrets(self) -> None:
+        """They are also found as pages, JSON and redirects to a login repeat them."""
+        secret = 'ab/c+d "e"&<f>=='
+        excerpt = Excerpt(parse_target("http://a", {"X-Key": secret}, True).secrets())
+        in_json = json.dumps(secret)[1:-1]
+        forms = [html.escape(secret), quote_plus(secret), quote(quote(secret)), in_json.replace("/", "\\/")]
+        for form in (*forms, in_json.replace("&", "\\u0026"), secret.replace("/", "&#x2F;"), secret.upper()):
+            self.assertEqual(excerpt.of("401", f"[{form}]".encode()), "401: [***]", form)
+
+    def test_parts_of_secrets(self) -> None:
+        """A token in the path, a decoded password, a cookie's value and secrets that overlap are hidden."""
+        basic = b64encode(b"me:hunter:2").decode()
+        headers = {"Authorization": f"Basic {basic}", "Cookie": 'a="x=y=z=1"; b=c', "A": "12345678", "B": "5678abcd"}
+        excerpt = Excerpt(parse_target("http://a/readiness/0123456789abcdeX?a=b&pin=123", headers, True).secrets())
+        self.assertEqual(
+            excerpt.of("404", b"/readiness/0123456789abcdeX hunter:2 x=y=z=1 12345678abcd pin=123"),
+            "404: /readiness/*** *** *** *** ***",
+        )
+
+    def test_secrets_of_others(self) -> None:
+        """Commands and functions print URLs and headers that the check does not know, also where the output is cut."""
+        for text in ("postgres://me:hush-hush@db", "http://a/?api_key=hush", "> Authorization: Bearer hush"):
+            for padding in (0, *range(980, 1030)):
+                self.assertNotIn("hus", Excerpt().of("", f"{'.' * padding} {text}".encode()))
 
     def test_secret_at_the_end(self) -> None:
         """No part of a secret is left where the output is cut."""
