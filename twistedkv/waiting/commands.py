@@ -15,13 +15,13 @@ _CHECK_S: Final = 0.1  # an interruption is noticed after this time at the lates
 
 
 class AwaitedChildren:
-    """The child processes whose status somebody waits for. Whatever reaps orphans must leave them alone.
+    """The child processes whose status somebody waits for. Whatever reaps orphans must use :meth:`reap`.
 
     Any thread may use it. It has no lock, because a start can block for long, and each step is atomic.
     """
 
     def __init__(self) -> None:
-        self._pids: set[int] = set()
+        self._children: dict[int, subprocess.Popen[bytes]] = {}
         self._starts: set[object] = set()
 
     def start(self, arguments: Sequence[str], **options: Any) -> subprocess.Popen[bytes]:
@@ -30,22 +30,33 @@ class AwaitedChildren:
         self._starts.add(start)
         try:
             process = subprocess.Popen(arguments, **options)
-            self._pids.add(process.pid)
+            self._children[process.pid] = process
         finally:
             self._starts.remove(start)
         return process
 
     def forget(self, process: subprocess.Popen[bytes]) -> None:
         """Note that the child's status has been taken."""
-        self._pids.discard(process.pid)
+        if self._children.get(process.pid) is process:  # otherwise its ID has been reused
+            self._children.pop(process.pid, None)
 
     def includes(self, pid: int) -> bool:
         """Whether this is a child that is waited for."""
-        return pid in self._pids
+        return pid in self._children
 
-    def may_include(self, pid: int) -> bool:
-        """Like :meth:`includes`, but also true during a start, because a child can end before its ID is known."""
-        return bool(self._starts) or pid in self._pids
+    def reap(self, pid: int) -> bool:
+        """Reap a child that has ended, and keep its status for its owner. Returns False if that has to be repeated."""
+        if self._starts:  # a child can end before its ID is known
+            return False
+        process = self._children.get(pid)
+        if process is None:
+            with suppress(ChildProcessError):  # its owner has just taken the status
+                os.waitpid(pid, os.WNOHANG)
+        elif process.poll() is None:  # its owner is taking the status
+            return False
+        else:
+            self.forget(process)
+        return True
 
 
 AWAITED: Final = AwaitedChildren()  # one for the process, like its children

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shutil
 import signal
 import subprocess
 import sys
@@ -12,9 +13,11 @@ from pathlib import Path
 from twisted.trial.unittest import SkipTest, SynchronousTestCase
 
 from tests.support.clients.supervised import Output, install_programs, is_running, kill_all_in
+from tests.support.servers.cluster import until
 from tests.support.servers.processes import HANG_S
 from tests.system.client.programs import ProgramCase
-from twistedkv.cli.programs.family import listed_by_ps
+from twistedkv.cli.programs import companions
+from twistedkv.cli.programs.family import Process, listed_by_ps, running_processes, send
 
 # Runs a command with the default for the signals that a test runner in the background ignores, and with a terminal.
 _LAUNCHER = """
@@ -73,6 +76,11 @@ class Case(SynchronousTestCase):
         self.addCleanup(self.process.wait)
         self.addCleanup(kill_all_in, self.home)
         self.output = Output(self.keyboard)
+
+    def prepare_supervisor(self, code: str) -> None:
+        """Let ``supervise`` run a line of Python before it starts its program."""
+        script = self.home / "supervise.py"
+        script.write_text(script.read_text().replace("main.run()", f"{code}\nmain.run()"))
 
     def server_pid(self) -> int:
         return int(self.output.expect(r"server (\d+)\.")[1])
@@ -157,6 +165,26 @@ class StopTests(Case):
         os.killpg(self.process.pid, signal.SIGKILL)
         self.output.until_closed()
 
+    def test_unkillable(self) -> None:
+        """A process that SIGKILL does not end, such as another user's, is named and left behind."""
+        self.prepare_supervisor("programs.program._GIVE_UP_AFTER_S = 0; programs.family.Process.send = lambda *_: None")
+        self.launch("./supervise 0 sh -c 'setsid ./server & while [ ! -e go ]; do sleep 0.05; done; exit 3'")
+        server = self.server_pid()
+        (self.home / "go").touch()
+        self.expect_end(3)
+        self.output.expect(f"without.*{server}")
+
+    def test_not_executable(self) -> None:
+        """The error does not claim that the file is missing."""
+        (self.home / "server").chmod(0o644)
+        self.launch("./supervise 600 ./server")
+        self.assertIn("chmod", self.output.until_closed())
+
+    def test_inherited_descriptors(self) -> None:
+        """The program gets the descriptors that tkv has inherited, and none that tkv has opened."""
+        self.launch("./supervise 600 sh -c 'ls /proc/$$/fd; :' 7< orders")
+        self.assertEqual(self.output.until_closed().split(), ["0", "1", "2", "7"])
+
     def test_script_without_interpreter(self) -> None:
         """A program that cannot be started has a shell's status."""
         (self.home / "server").write_text("echo a")
@@ -233,6 +261,47 @@ class SignalTests(Case):
             self.output.expect("reloaded")
         self.process.terminate()
         self.expect_end(0)
+
+
+class CompanionTests(Case):
+    def start(self) -> list[Process]:
+        """Start a program, and return the two shells beside it."""
+        self.launch("./supervise 600 ./server CONT")
+        server = self.server_pid()
+        self.expect_signal("CONT")  # tkv has finished the start
+        return [each for each in running_processes() if each.parent == self.process.pid and each.pid != server]
+
+    def test_killed_shells(self) -> None:
+        """Shells that somebody has killed are reaped. As zombies, they would hide all orphans that end later."""
+        shells = self.start()
+        self.assertEqual(len(shells), 2)
+        send(shells, signal.SIGKILL)
+        until("they are reaped", lambda: not any(Path(f"/proc/{each.pid}").exists() for each in shells), HANG_S)
+
+    def test_signal_for_every_process(self) -> None:
+        """The guard outlasts a signal from ``systemctl kill``."""
+        shells = self.start()
+        (guard,) = (each for each in shells if each.group != self.process.pid)
+        until(
+            "it is ready",
+            lambda: guard in (each for each in running_processes() if each.ignores(signal.SIGHUP)),
+            HANG_S,
+        )
+        send(shells, signal.SIGHUP)
+        os.killpg(self.process.pid, signal.SIGKILL)
+        self.output.until_closed()
+
+    def test_other_shells(self) -> None:
+        """They work where /bin/sh is BusyBox, which goes by its name, or bash, which obeys variables."""
+        self.patch(companions, "_SHELL", shutil.which("bash"))
+        self.patch(os, "environ", {**os.environ, "TMOUT": "1", "SHELLOPTS": "noexec"})
+        before = set(running_processes())
+        pair = companions.Companions(has_group=True, abandoned_s=None)
+        self.addCleanup(pair.close)
+        until("the witness answers", lambda: pair.group_signals() == set(), HANG_S)
+        shells = [each for each in set(running_processes()) - before if each.parent == os.getpid()]
+        lines = [Path(f"/proc/{each.pid}/cmdline") for each in shells]
+        until("both are called sh", lambda: [each.read_bytes()[:3] for each in lines] == [b"sh\0"] * 2, HANG_S)
 
 
 class TerminalTests(Case):

@@ -27,6 +27,7 @@ from twistedkv.waiting.commands import AWAITED
 _OURS: Final = ("KILL", "STOP", "CHLD", "SEGV", "BUS", "FPE", "ILL", "TRAP", "SYS", "ABRT", "PIPE", "XFSZ", "XCPU")
 CAUGHT_SIGNALS: Final = frozenset(map(int, signal.valid_signals())) - {signal.Signals[f"SIG{name}"] for name in _OURS}
 
+_SHELL: Final = "/bin/sh"
 _ANSWER_S: Final = 5  # the witness takes longer only if it was suspended
 
 # Answers each empty line with the signals since the last one. A trap makes read fail, as the end of the input does.
@@ -39,8 +40,12 @@ while :; do
 done
 echo >&2
 """
-# The first line describes the program, and a second one calls the guard off.
-_GUARD: Final = 'read -r program || exit; read -r line || exec "$@" $program'
+# The first line describes the program, and a second one calls the guard off. "systemctl kill" signals every process.
+_GUARD: Final = f"""
+for number in {" ".join(map(str, CAUGHT_SIGNALS))}; do trap "" "$number"; done
+read -r program || exit
+read -r line || exec "$@" $program
+"""
 
 
 class Companions:
@@ -106,5 +111,8 @@ class Companions:
 
 def _start_shell(name: str, script: str, arguments: list[str], **options: Any) -> subprocess.Popen[bytes]:
     streams = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.DEVNULL}
-    command = [name, "-c", script, name, *arguments]
-    return AWAITED.start(command, executable="/bin/sh", bufsize=0, **(streams | options))
+    # BusyBox is a shell only under the name sh, so the name that ps shows is at the beginning of the script.
+    command = ["sh", "-c", f": {name}{script}", name, *arguments]
+    # Other variables change how bash works: with TMOUT, the guard would stop waiting and end the program.
+    variables = {key: value for key, value in os.environ.items() if key == "LD_LIBRARY_PATH"}  # for Python
+    return AWAITED.start(command, executable=_SHELL, env=variables, bufsize=0, **(streams | options))

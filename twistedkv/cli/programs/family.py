@@ -185,11 +185,11 @@ def _stat(pid: int) -> list[bytes]:
 
 
 def _is_witness(pid: int) -> bool:
-    name = WITNESS_NAME.encode()
+    beginning = f"sh -c : {WITNESS_NAME}".encode()
     if sys.platform != "linux":
-        return _output_of(["/bin/ps", "-o", "command=", "-p", str(pid)]).startswith(name)
+        return _output_of(["/bin/ps", "-o", "command=", "-p", str(pid)]).startswith(beginning)
     with suppress(OSError):
-        return Path(f"/proc/{pid}/cmdline").read_bytes().startswith(name)
+        return Path(f"/proc/{pid}/cmdline").read_bytes().replace(b"\0", b" ").startswith(beginning)
     return False
 
 

@@ -41,6 +41,9 @@ _TO_THE_FOREGROUND: Final = (signal.SIGINT, signal.SIGQUIT, signal.SIGWINCH, sig
 _TO_THE_BACKGROUND: Final = (signal.SIGTTIN, signal.SIGTTOU)
 # A script's background commands ignore SIGINT. This is read before run_reactor() installs its handler in any case.
 _INHERITS_IGNORED_SIGINT: Final = signal.getsignal(signal.SIGINT) is signal.SIG_IGN
+_GIVE_UP_AFTER_S: Final = (
+    30  # after SIGKILL, which ends neither another user's process nor one that hangs in the kernel
+)
 _FIRST_POLL_S: Final = 0.01
 _MAX_POLL_S: Final = 0.5
 _NOT_EXECUTABLE_STATUS: Final = 126  # as in a shell
@@ -50,6 +53,8 @@ _NOT_FOUND_STATUS: Final = 127
 def find_program(name: str) -> str:
     """The path of a program. Raises CommandError if there is none."""
     path = shutil.which(name)
+    if path is None and os.sep in name and os.path.isfile(name):
+        raise CommandError(f"{name} is not executable; allow that with chmod +x")
     if path is None:
         raise CommandError(f"{name}: command not found")
     return path
@@ -61,19 +66,20 @@ class _Stop:
 
     Attributes:
         limit_s: when all that are left get SIGTERM, unless they have had it. SIGKILL follows ``KILL_AFTER_S`` later.
+        give_up_s: from when only the main process is waited for.
         asked: the processes that have had a signal to stop, which they do not ignore.
         terminated: the processes that have had SIGTERM.
     """
 
     limit_s: float = math.inf
     kill_s: float = math.inf
-    has_killed: bool = False
+    give_up_s: float = math.inf
     asked: set[Process] = field(default_factory=set)
     terminated: set[Process] = field(default_factory=set)
 
 
 class Program:
-    """Starts a program with our standard streams. ``environment`` is added to ours.
+    """Starts a program with the descriptors that we have inherited. ``environment`` is added to ours.
 
     A program that was asked to stop has ended when its last process has. If it ends by itself, what it has started
     keeps running, until :meth:`stop` is called.
@@ -182,15 +188,16 @@ class Program:
 
     def _start(self, path: str, arguments: Sequence[str], variables: Mapping[str, str]) -> subprocess.Popen[bytes]:
         """Unlike Twisted's spawnProcess, Popen can start a process group, and leaves ignored signals ignored."""
-        group = 0 if self._has_group else None
-        streams = {
-            "stdin": 0,
-            "stdout": 1,
-            "stderr": 2,
-        }  # named, because Python may have opened them as not inheritable
+        options = {
+            "executable": path,
+            "env": variables,
+            "process_group": 0 if self._has_group else None,
+            "close_fds": False,  # for arguments such as <(command); our own descriptors are not inheritable
+        }
         try:
             with _inherited_sigint():
-                return AWAITED.start(arguments, executable=path, env=variables, process_group=group, **streams)
+                # The streams are named, because Python may have opened them as not inheritable.
+                return AWAITED.start(arguments, stdin=0, stdout=1, stderr=2, **options)
         except OSError as error:
             self._companions.close()
             status = _NOT_FOUND_STATUS if error.errno == errno.ENOENT else _NOT_EXECUTABLE_STATUS
@@ -245,7 +252,7 @@ class Program:
         if self._is_stopping:
             self._family.refresh()
             self._enforce_stop()
-            is_running = bool(self._family.members)
+            is_running = bool(self._family.members) and not self._give_up()
         else:
             is_running = self._waits_for_background and bool(self._background())
         if is_running:
@@ -256,16 +263,23 @@ class Program:
     def _enforce_stop(self) -> None:
         stop, family, now_s = self._stop, self._family, self._reactor.seconds()
         if now_s >= stop.kill_s:
-            if family.members and not stop.has_killed:
-                stop.has_killed = True
+            send(family.members, signal.SIGKILL)  # first, because a full pipe for the log blocks the message
+            if family.members and stop.give_up_s == math.inf:
+                stop.give_up_s = now_s + _GIVE_UP_AFTER_S
                 _say(f"{self._name} has not ended in time; sending SIGKILL ({_listed(family.members)})")
-            send(family.members, signal.SIGKILL)
         elif now_s >= stop.limit_s and stop.kill_s == math.inf:
             stop.kill_s = now_s + KILL_AFTER_S
             self._terminate(family.members)
         else:
             for orphan in family.roots() - stop.asked:
                 self._terminate(family.group_of(orphan))
+
+    def _give_up(self) -> bool:
+        """Whether the remaining processes have outlasted SIGKILL for too long. If so, name them, as systemd does."""
+        if self._main_status is None or self._reactor.seconds() < self._stop.give_up_s:
+            return False
+        _say(f"SIGKILL has not ended all of {self._name}; going on without {_listed(self._family.members)}")
+        return True
 
     def _background(self) -> set[Process]:
         self._family.refresh()

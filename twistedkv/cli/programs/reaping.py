@@ -54,11 +54,9 @@ class _Reaper:
                 ended = os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
                 if ended is None:
                     return
-                if AWAITED.may_include(ended.si_pid):  # it hides the others until its owner has taken its status
+                if not AWAITED.reap(ended.si_pid):  # until then, it hides the others
                     self._retry = self._reactor.callLater(_RETRY_S, self.reap)
                     return
-                with suppress(ChildProcessError):  # its owner has just taken the status
-                    os.waitpid(ended.si_pid, os.WNOHANG)
 
     def stop(self) -> None:
         self._is_stopped = True
