@@ -21,8 +21,10 @@ T = TypeVar("T")
 HOME_LOOPS: Final[WeakSet[asyncio.AbstractEventLoop]] = WeakSet()
 
 
-class AwaitableDeferred(Deferred[T]):
+class AwaitableDeferred(Deferred[T], Coroutine[Any, Any, T]):
     """A Deferred that asyncio tasks can await too, if its reactor runs on their loop.
+
+    It also has the methods of a coroutine, which ``asyncio.create_task`` and ``TaskGroup`` require.
 
     Attributes:
         call: the method that has returned it, for errors.
@@ -33,6 +35,7 @@ class AwaitableDeferred(Deferred[T]):
     call = ""
     is_early = False
     take_back: Callable[[T], object] | None = None
+    _steps: Generator[Any, Any, T] | None = None  # of the task that runs it as a coroutine
 
     if not TYPE_CHECKING:  # type checkers would take every attribute for granted
 
@@ -51,8 +54,7 @@ class AwaitableDeferred(Deferred[T]):
             try:
                 yield self._as_future(loop)
             except asyncio.CancelledError:  # the task was cancelled
-                self.addCallbacks(self.take_back or _ignore, _ignore)
-                self.cancel()
+                self._abandon()
                 while self.paused:  # see waits_when_cancelled
                     try:
                         yield self._as_future(loop)
@@ -60,6 +62,27 @@ class AwaitableDeferred(Deferred[T]):
                         self.cancel()
                 raise
         return (yield from super().__await__())
+
+    def send(self, value: Any, /) -> Any:
+        """Run until the next wait, as a coroutine does."""
+        if self._steps is None:
+            self._steps = self.__await__()
+        return self._steps.send(value)
+
+    def throw(self, error: Any, /, *details: Any) -> Any:
+        """Raise an exception where it waits, as in a coroutine."""
+        if self._steps is None:  # the task was cancelled before its first step, but the request has already begun
+            self._steps = self.__await__()
+            self._abandon()
+        return self._steps.throw(error, *details)
+
+    def close(self) -> None:
+        """Give up the call, as for a coroutine that will not be run."""
+        self._abandon()
+
+    def _abandon(self) -> None:
+        self.addCallbacks(self.take_back or _ignore, _ignore)
+        self.cancel()
 
     def _as_future(self, loop: asyncio.AbstractEventLoop) -> object:
         done: asyncio.Future[None] = loop.create_future()

@@ -108,6 +108,34 @@ class AsyncioTests(SynchronousTestCase):
         """Cancelling a task cancels the work that it awaits."""
         asyncio.run(self._cancel())
 
+    async def _as_coroutines(self) -> None:
+        reactor = LoopReactor()
+        worker = Worker(reactor)
+        async with asyncio.TaskGroup() as group:
+            task = group.create_task(worker.quadruple(1))
+            self.assertIn("pending", repr(task))
+        self.assertEqual(task.result(), 4)
+        with self.assertRaises(ValueError):
+            await asyncio.create_task(worker.double(-1))
+        for has_started in False, True:
+            pending: Deferred[None] = Deferred()
+            waiting = asyncio.create_task(returns_deferred(self._wait_for)(pending))
+            if has_started:
+                await asyncio.sleep(0)
+            waiting.cancel()
+            with self.assertRaises(asyncio.CancelledError):
+                await waiting
+            self.assertTrue(pending.called)
+        reactor.close()
+
+    @staticmethod
+    async def _wait_for(pending: Deferred[None]) -> None:
+        await pending
+
+    def test_as_coroutines(self) -> None:
+        """A reply can be a task of its own. Cancelling that cancels the work, even before the task's first step."""
+        asyncio.run(self._as_coroutines())
+
     async def _cancel_after_the_result(self) -> list[int]:
         result: Deferred[int] = Deferred()
         taken_back: list[int] = []
