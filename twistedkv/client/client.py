@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Iterable, Sequence
-from datetime import datetime
+from datetime import datetime, timedelta
 from itertools import count
 from typing import Any, TypeVar, cast, overload
 
@@ -20,12 +20,13 @@ from twistedkv.client.concurrency.mirror import Mirror
 from twistedkv.client.concurrency.registration import Registration
 from twistedkv.client.discovery.catalog import Catalog
 from twistedkv.client.kv.changes import Change, Changes
+from twistedkv.client.kv.expiring import checked_ttl, delete_with_lease, put_expiring
 from twistedkv.client.kv.instances import Instance
 from twistedkv.client.kv.rangereader import RangeReader
 from twistedkv.client.kv.statuses import passing, read_statuses
 from twistedkv.client.kv.times import revision_at, times_of
 from twistedkv.client.kv.txn import GrantedLease, Outcome, granted_id, put_request
-from twistedkv.client.kv.values import checked_ttl, decoded, on_json, put_expiring, replace_value, to_json
+from twistedkv.client.kv.values import decoded, on_json, replace_value, to_json
 from twistedkv.client.kv.watcher import Watcher
 from twistedkv.client.opening import channel_opener, describe
 from twistedkv.client.transport.channel import TIMEOUT_S, Channel
@@ -44,6 +45,7 @@ from twistedkv.pb.rpc_pb2 import (
 )
 from twistedkv.protocols.tls.contexts import TLSConfig
 from twistedkv.reactor import Reactor
+from twistedkv.waiting.durations import in_seconds, in_whole_seconds
 
 T = TypeVar("T")
 
@@ -71,7 +73,8 @@ class Client:
 
     Keys and values are bytes; strings are encoded as UTF-8. Every method that talks to a server returns a Deferred that
     asyncio can await as well, starts at once, and fails with a :class:`~twistedkv.errors.KVError`. A read is repeated
-    on another server if one fails. A write is not, if it may have been carried out already.
+    on another server if one fails. A write is not, if it may have been carried out already. Durations are seconds or a
+    ``timedelta``.
 
     Args:
         endpoints: URLs of the cluster's servers, also as a list or with commas; the next one is used when one fails.
@@ -94,13 +97,13 @@ class Client:
         key_file: FileName = "",
         user: str = "",
         password: str = "",
-        timeout_s: float = TIMEOUT_S,
+        timeout_s: float | timedelta = TIMEOUT_S,
         tls: object = None,
         reactor: object = None,
     ) -> None:
         cert_file, key_file, ca_file = file_names(cert_file, key_file, ca_file)
         files = TLSConfig(cert_file, key_file, ca_file)
-        open_channel = channel_opener(endpoints, files, user, password, timeout_s, tls)
+        open_channel = channel_opener(endpoints, files, user, password, in_seconds(timeout_s), tls)
         self._endpoints: Sequence[Endpoint] = open_channel.args[0]
         if reactor is None:
             self.channel = cast(Channel, ChannelPerLoop(open_channel))
@@ -169,7 +172,12 @@ class Client:
 
     @returns_deferred
     async def put(
-        self, key: str | bytes, value: str | bytes, lease: GrantedLease | None = None, *, ttl_s: int | None = None
+        self,
+        key: str | bytes,
+        value: str | bytes,
+        lease: GrantedLease | None = None,
+        *,
+        ttl_s: int | timedelta | None = None,
     ) -> int:
         """Set a key, and return the revision of this change.
 
@@ -183,38 +191,55 @@ class Client:
 
     @returns_deferred
     async def put_json(
-        self, key: str | bytes, value: object, lease: GrantedLease | None = None, *, ttl_s: int | None = None
+        self,
+        key: str | bytes,
+        value: object,
+        lease: GrantedLease | None = None,
+        *,
+        ttl_s: int | timedelta | None = None,
     ) -> int:
         """Like :meth:`put`, with the value as JSON."""
         return await self.put(key, to_json(value), lease, ttl_s=ttl_s)
 
     @returns_deferred
-    async def update(self, key: str | bytes, function: Callable[[bytes | None], str | bytes]) -> bytes:
-        """Set a key to what ``function`` makes of its value, or of None, and return that. The key keeps its lease.
+    async def update(
+        self, key: str | bytes, function: Callable[[bytes | None], str | bytes], *, ttl_s: int | timedelta | None = None
+    ) -> bytes:
+        """Set a key to what ``function`` makes of its value, or of None, and return that.
 
         The function is called again if another client changes the key meanwhile.
+
+        Args:
+            ttl_s: the key is deleted after this time from now, even if its value stays. None: it keeps its lease.
 
         Raises:
             ContentionError: that has happened a hundred times. Nothing was written.
             KVError: as for :meth:`put`; after UNAVAILABLE or DEADLINE_EXCEEDED, the value may have been written.
         """
+        ttl_s = None if ttl_s is None else checked_ttl(ttl_s)
         attempts = count(1)
         while True:
             found = await self.get(key)
             value = as_bytes(function(None if found is None else found.value))
-            if await replace_value(self.channel, as_bytes(key), found, value, next(attempts)):
+            if await replace_value(self.channel, as_bytes(key), found, value, ttl_s, next(attempts)):
                 return value
 
     @returns_deferred
-    async def update_json(self, key: str | bytes, function: Callable[[Any], Any], default: object = None) -> Any:
+    async def update_json(
+        self,
+        key: str | bytes,
+        function: Callable[[Any], Any],
+        default: object = None,
+        *,
+        ttl_s: int | timedelta | None = None,
+    ) -> Any:
         """Like :meth:`update`, for JSON. If the key does not exist, ``function`` gets ``default``."""
-        return json.loads(await self.update(key, on_json(key, function, default)))
+        return json.loads(await self.update(key, on_json(key, function, default), ttl_s=ttl_s))
 
     @returns_deferred
     async def delete(self, key: str | bytes) -> bool:
         """Delete a key. Returns whether it existed."""
-        response = await self.channel.unary(DELETE_RANGE, DeleteRangeRequest(key=as_bytes(key)))
-        return response.deleted > 0
+        return await delete_with_lease(self.channel, as_bytes(key))
 
     @returns_deferred
     async def delete_prefix(self, prefix: str | bytes) -> int:
@@ -274,12 +299,17 @@ class Client:
 
     # --- coordination ------------------------------------------------------------------------------------------------
 
-    def lease(self, ttl_s: int) -> Lease:
+    def lease(self, ttl_s: int | timedelta) -> Lease:
         """A lease that keeps itself alive, from ``async with`` or :meth:`Lease.grant` on."""
-        return Lease(self.channel, ttl_s)
+        return Lease(self.channel, in_whole_seconds(ttl_s))
 
     def lock(
-        self, name: str | bytes, lease: GrantedLease | None = None, *, ttl_s: int = 10, timeout_s: float | None = None
+        self,
+        name: str | bytes,
+        lease: GrantedLease | None = None,
+        *,
+        ttl_s: int | timedelta = 10,
+        timeout_s: float | timedelta | None = None,
     ) -> Lock:
         """A lock that is lost when ``lease`` ends. Without one, it has a lease of its own while it is held.
 
@@ -287,6 +317,7 @@ class Client:
             ttl_s: of its own lease: how long the lock remains if this program crashes.
             timeout_s: how long to wait for the lock before a TimeoutError; None: for ever.
         """
+        timeout_s = None if timeout_s is None else in_seconds(timeout_s)
         if timeout_s is not None and timeout_s <= 0:
             raise ValueError("timeout_s must be above 0, because even a free lock takes a request")
         if lease is None:
@@ -299,14 +330,14 @@ class Client:
 
     # --- recipes that survive outages --------------------------------------------------------------------------------
 
-    def leading(self, election: str | bytes, value: str | bytes = "", ttl_s: int = 10) -> Leading:
+    def leading(self, election: str | bytes, value: str | bytes = "", ttl_s: int | timedelta = 10) -> Leading:
         """Elect one leader among the programs that call this: ``async with kv.leading("scheduler") as leading``.
 
         Args:
             value: shown to other clients, for example our address.
             ttl_s: how long nobody leads if this program crashes.
         """
-        return Leading(self.channel, as_bytes(election), as_bytes(value), ttl_s)
+        return Leading(self.channel, as_bytes(election), as_bytes(value), in_whole_seconds(ttl_s))
 
     def mirror(self, prefix: str | bytes, on_change: Callable[[Change], object] | None = None) -> Mirror:
         """A mapping of all keys with a prefix that is always up to date: ``async with kv.mirror("config/") as config``.
@@ -336,7 +367,7 @@ class Client:
         self,
         key: str | bytes | Instance,
         value: str | bytes = "",
-        ttl_s: int = 10,
+        ttl_s: int | timedelta = 10,
         *,
         check: Check | str | Callable[[], object] | None = None,
     ) -> Registration:
@@ -352,7 +383,7 @@ class Client:
                 raise TypeError("an instance has no value; pass its TTL as ttl_s")
             value, key = key.encoded(), key.key
         check = check if check is None or isinstance(check, Check) else Check(check)
-        return Registration(self.channel, as_bytes(key), as_bytes(value), ttl_s, check)
+        return Registration(self.channel, as_bytes(key), as_bytes(value), in_whole_seconds(ttl_s), check)
 
     @returns_deferred
     async def services(self, name: str = "", tag: str = "") -> list[Instance]:

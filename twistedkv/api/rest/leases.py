@@ -10,16 +10,13 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
-from hashlib import blake2b
-from typing import Final
 
 from twistedkv.api.rest.exchange import Exchange
 from twistedkv.errors import KVError, LeaseExistsError
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.methods import LEASE_GRANT, LEASE_KEEP_ALIVE, LEASE_REVOKE, LEASE_TIME_TO_LIVE
+from twistedkv.pb.ownleases import is_own_lease, own_lease_id
 from twistedkv.state.lease import Lessor
-
-_UNIQUE_BITS: Final = 32
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -40,7 +37,7 @@ class Leases:
     async def grant(self, exchange: Exchange, key: bytes, ttl_s: int) -> int:
         """Grant a lease for a key, and return its ID."""
         while True:
-            lease_id = _mark_of(key) << _UNIQUE_BITS | _hash(b"%d" % self.new_id())
+            lease_id = own_lease_id(key, b"%d" % self.new_id())
             with suppress(LeaseExistsError):
                 return (await exchange.ask(LEASE_GRANT, pb.LeaseGrantRequest(ID=lease_id, TTL=ttl_s))).ID
 
@@ -61,13 +58,4 @@ class Leases:
         return max((await exchange.ask(LEASE_TIME_TO_LIVE, pb.LeaseTimeToLiveRequest(ID=lease_id))).TTL, 0)
 
     def _is_own(self, key: bytes, lease_id: int) -> bool:
-        return lease_id in self.lessor and lease_id >> _UNIQUE_BITS == _mark_of(key)
-
-
-def _mark_of(key: bytes) -> int:
-    """31 bits, so that the ID is positive. Never 0, which all small IDs of other clients would match."""
-    return _hash(key) >> 1 or 1
-
-
-def _hash(data: bytes) -> int:
-    return int.from_bytes(blake2b(data, digest_size=_UNIQUE_BITS // 8).digest())
+        return lease_id in self.lessor and is_own_lease(key, lease_id)

@@ -74,7 +74,7 @@ def put(
     if ttl is None:
         show_response(ask(methods.PUT, request))
         return
-    from twistedkv.client.kv.values import put_expiring  # imports Twisted
+    from twistedkv.client.kv.expiring import put_expiring  # imports Twisted
 
     if request.lease or ignore_lease:
         raise _exclusive("--ttl", "--lease" if request.lease else "--ignore-lease")

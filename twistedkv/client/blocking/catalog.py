@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from datetime import timedelta
 from typing import Self, TypeVar
 
 from twisted.internet.defer import succeed
@@ -80,7 +81,9 @@ class BlockingCatalog:
         """A number above 0 that grows with each change of any service."""
         return self._read(lambda catalog: catalog.latest_index)
 
-    def when_changed(self, service: str = "", timeout_s: float | None = None, *, index: int | None = None) -> None:
+    def when_changed(
+        self, service: str = "", timeout_s: float | timedelta | None = None, *, index: int | None = None
+    ) -> None:
         """Wait for the next change of a service, or without a name, of any service.
 
         Args:

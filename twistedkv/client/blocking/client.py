@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from datetime import datetime
+from datetime import datetime, timedelta
 from functools import partial
 from itertools import count
 from typing import Any, TypeVar, overload
@@ -27,6 +27,7 @@ from twistedkv.client.blocking.wrappers import (
 from twistedkv.client.client import Client, Pairs
 from twistedkv.client.concurrency.checks import Check
 from twistedkv.client.kv.changes import Change
+from twistedkv.client.kv.expiring import checked_ttl
 from twistedkv.client.kv.instances import Instance
 from twistedkv.client.kv.txn import GrantedLease, Outcome
 from twistedkv.client.kv.values import on_json, replace_value, to_json
@@ -38,6 +39,7 @@ from twistedkv.pb.kv_pb2 import KeyValue
 from twistedkv.pb.methods import Method, Q, R
 from twistedkv.pb.rpc_pb2 import Compare, RequestOp
 from twistedkv.protocols.tls.contexts import TLSConfig
+from twistedkv.waiting.durations import in_seconds
 
 T = TypeVar("T")
 
@@ -66,15 +68,14 @@ class BlockingClient:
         key_file: FileName = "",
         user: str = "",
         password: str = "",
-        timeout_s: float = TIMEOUT_S,
+        timeout_s: float | timedelta = TIMEOUT_S,
         tls: object = None,
     ) -> None:
         cert_file, key_file, ca_file = file_names(cert_file, key_file, ca_file)
         files = TLSConfig(cert_file, key_file, ca_file)
-        self._open = channel_opener(
-            endpoints, files, user, password, timeout_s, tls
-        )  # the first call starts the thread
-        self._timeout_s = timeout_s
+        self._timeout_s = in_seconds(timeout_s)
+        # The first call starts the thread.
+        self._open = channel_opener(endpoints, files, user, password, self._timeout_s, tls)
         self._clients: dict[LoopThread, Client] = {}  # only that of this process is in use
 
     def __repr__(self) -> str:
@@ -117,38 +118,61 @@ class BlockingClient:
             yield from page
 
     def put(
-        self, key: str | bytes, value: str | bytes, lease: GrantedLease | None = None, *, ttl_s: int | None = None
+        self,
+        key: str | bytes,
+        value: str | bytes,
+        lease: GrantedLease | None = None,
+        *,
+        ttl_s: int | timedelta | None = None,
     ) -> int:
         """Set a key, and return the revision of this change. It is deleted when ``lease`` ends, or after ``ttl_s``."""
         return self._run(lambda kv: kv.put(key, value, lease, ttl_s=ttl_s))
 
     def put_json(
-        self, key: str | bytes, value: object, lease: GrantedLease | None = None, *, ttl_s: int | None = None
+        self,
+        key: str | bytes,
+        value: object,
+        lease: GrantedLease | None = None,
+        *,
+        ttl_s: int | timedelta | None = None,
     ) -> int:
         """Like :meth:`put`, with the value as JSON."""
         return self.put(key, to_json(value), lease, ttl_s=ttl_s)
 
-    def update(self, key: str | bytes, function: Callable[[bytes | None], str | bytes]) -> bytes:
-        """Set a key to what ``function`` makes of its value, or of None, and return that. The key keeps its lease.
+    def update(
+        self, key: str | bytes, function: Callable[[bytes | None], str | bytes], *, ttl_s: int | timedelta | None = None
+    ) -> bytes:
+        """Set a key to what ``function`` makes of its value, or of None, and return that.
 
         The function is called again if another client changes the key meanwhile.
+
+        Args:
+            ttl_s: the key is deleted after this time from now, even if its value stays. None: it keeps its lease.
 
         Raises:
             ContentionError: that has happened a hundred times. Nothing was written.
             KVError: as for :meth:`put`; after UNAVAILABLE or DEADLINE_EXCEEDED, the value may have been written.
         """
         thread, client = self._connect()
+        ttl_s = None if ttl_s is None else checked_ttl(ttl_s)
         attempts = count(1)
         while True:
             found = self.get(key)
             value = as_bytes(function(None if found is None else found.value))  # in this thread, so it may block
-            replace = partial(returns_deferred(replace_value), client.channel, as_bytes(key), found, value)
+            replace = partial(returns_deferred(replace_value), client.channel, as_bytes(key), found, value, ttl_s)
             if thread.run(partial(replace, next(attempts))):
                 return value
 
-    def update_json(self, key: str | bytes, function: Callable[[Any], Any], default: object = None) -> Any:
+    def update_json(
+        self,
+        key: str | bytes,
+        function: Callable[[Any], Any],
+        default: object = None,
+        *,
+        ttl_s: int | timedelta | None = None,
+    ) -> Any:
         """Like :meth:`update`, for JSON. If the key does not exist, ``function`` gets ``default``."""
-        return json.loads(self.update(key, on_json(key, function, default)))
+        return json.loads(self.update(key, on_json(key, function, default), ttl_s=ttl_s))
 
     def delete(self, key: str | bytes) -> bool:
         """Delete a key. Returns whether it existed."""
@@ -188,13 +212,18 @@ class BlockingClient:
 
     # --- coordination ------------------------------------------------------------------------------------------------
 
-    def lease(self, ttl_s: int) -> BlockingLease:
+    def lease(self, ttl_s: int | timedelta) -> BlockingLease:
         """A lease that keeps itself alive, from ``with`` or :meth:`BlockingLease.grant` on."""
         thread, client = self._connect()
         return BlockingLease(thread, client.lease(ttl_s))
 
     def lock(
-        self, name: str | bytes, lease: GrantedLease | None = None, *, ttl_s: int = 10, timeout_s: float | None = None
+        self,
+        name: str | bytes,
+        lease: GrantedLease | None = None,
+        *,
+        ttl_s: int | timedelta = 10,
+        timeout_s: float | timedelta | None = None,
     ) -> BlockingLock:
         """A lock that is lost when ``lease`` ends. Without one, it has a lease of its own while it is held.
 
@@ -212,7 +241,7 @@ class BlockingClient:
 
     # --- recipes that survive outages --------------------------------------------------------------------------------
 
-    def leading(self, election: str | bytes, value: str | bytes = "", ttl_s: int = 10) -> BlockingLeading:
+    def leading(self, election: str | bytes, value: str | bytes = "", ttl_s: int | timedelta = 10) -> BlockingLeading:
         """Elect one leader among the programs that call this: ``with kv.leading("scheduler") as leading``.
 
         Args:
@@ -250,7 +279,7 @@ class BlockingClient:
         self,
         key: str | bytes | Instance,
         value: str | bytes = "",
-        ttl_s: int = 10,
+        ttl_s: int | timedelta = 10,
         *,
         check: Check | str | Callable[[], object] | None = None,
     ) -> BlockingRegistration:

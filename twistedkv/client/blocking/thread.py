@@ -7,6 +7,7 @@ import os
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future
 from contextlib import suppress
+from datetime import timedelta
 from selectors import DefaultSelector
 from threading import Event, RLock, Thread, current_thread
 from typing import ClassVar, TypeVar
@@ -15,6 +16,7 @@ from twisted.internet.defer import CancelledError, Deferred, maybeDeferred
 
 from twistedkv.client.asyncioreactor import LoopReactor
 from twistedkv.client.awaitable import Iteration
+from twistedkv.waiting.durations import in_seconds
 
 T = TypeVar("T")
 
@@ -57,7 +59,7 @@ class LoopThread:
         """Whether it belongs to the process that has forked this one. Then it does not run here."""
         return self is not LoopThread._of_process.get(os.getpid())
 
-    def run(self, begin: Callable[[], Deferred[T]], timeout_s: float | None = None) -> T:
+    def run(self, begin: Callable[[], Deferred[T]], timeout_s: float | timedelta | None = None) -> T:
         """Call ``begin`` in this thread, and wait for its result. Ctrl-C and the timeout cancel it.
 
         Raises:
@@ -66,6 +68,7 @@ class LoopThread:
         """
         if self.is_inherited:
             raise RuntimeError("this object was made before the process was forked; make another one in this process")
+        timeout_s = None if timeout_s is None else in_seconds(timeout_s)
         result: Future[T] = Future()
         work: list[Deferred[T]] = []
 

@@ -8,12 +8,13 @@ from __future__ import annotations
 
 import asyncio
 import atexit
-from collections.abc import Callable, ItemsView, Iterator, Mapping, ValuesView
+from collections.abc import Callable, ItemsView, Iterator, KeysView, Mapping, ValuesView
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from datetime import timedelta
 from inspect import iscoroutine
 from threading import local
-from typing import Final, Generic, Self, TypeVar
+from typing import Any, Final, Generic, Self, TypeVar
 
 from twistedkv.client.blocking.thread import LoopThread
 from twistedkv.client.client import Client
@@ -29,6 +30,7 @@ from twistedkv.client.transport.retry import is_outage
 from twistedkv.errors import KVError
 from twistedkv.pb.kv_pb2 import KeyValue
 from twistedkv.pb.rpc_pb2 import Compare
+from twistedkv.waiting.durations import in_seconds
 
 T = TypeVar("T")
 Wrapped = TypeVar("Wrapped", Changes, Lease, Lock, Leading, Registration)
@@ -106,7 +108,7 @@ class BlockingLease(_Block[Lease]):
         """End the lease, and delete its keys. Does nothing if it has ended."""
         self._thread.run(self._wrapped.revoke)
 
-    def when_lost(self, timeout_s: float | None = None) -> None:
+    def when_lost(self, timeout_s: float | timedelta | None = None) -> None:
         """Wait until the lease has ended, or may have, because no server could be reached for its TTL.
 
         Raises:
@@ -133,7 +135,7 @@ class BlockingLock(_Block[Lock]):
         """A fencing token: greater than that of every earlier owner; 0 while we do not have the lock."""
         return self._wrapped.revision
 
-    def acquire(self, timeout_s: float | None = None) -> None:
+    def acquire(self, timeout_s: float | timedelta | None = None) -> None:
         """Wait until we hold the lock.
 
         Raises:
@@ -162,7 +164,7 @@ class BlockingElection:
         """A fencing token: greater than that of every earlier leader; 0 while we are no candidate."""
         return self._election.revision
 
-    def campaign(self, value: str | bytes, timeout_s: float | None = None) -> None:
+    def campaign(self, value: str | bytes, timeout_s: float | timedelta | None = None) -> None:
         """Wait until we lead. ``value`` is shown to other clients, for example our address.
 
         Raises:
@@ -257,19 +259,19 @@ class BlockingLeading(_Block[Leading]):
             finally:
                 del self._running.revision
 
-    def sleep(self, seconds: float = 0) -> None:
+    def sleep(self, seconds: float | timedelta = 0) -> None:
         """Wait like ``time.sleep``, but only as long as we lead.
 
         Raises:
             NotElectedError: we do not lead, or do not lead any more.
         """
-        if seconds > 0 and self.is_leader:
+        if in_seconds(seconds) > 0 and self.is_leader:
             with suppress(TimeoutError):
                 self.when_lost(seconds)
                 raise NotElectedError
         self._confirmed()
 
-    def when_leader(self, timeout_s: float | None = None) -> None:
+    def when_leader(self, timeout_s: float | timedelta | None = None) -> None:
         """Wait until we lead.
 
         Raises:
@@ -277,7 +279,7 @@ class BlockingLeading(_Block[Leading]):
         """
         self._thread.run(self._wrapped.when_leader, timeout_s)
 
-    def when_lost(self, timeout_s: float | None = None) -> None:
+    def when_lost(self, timeout_s: float | timedelta | None = None) -> None:
         """Wait until we do not lead.
 
         Raises:
@@ -323,7 +325,7 @@ class BlockingRegistration(_Block[Registration]):
         self._thread.run(lambda: self._wrapped.update(value))
 
 
-class BlockingMirror(Mapping[str | bytes, bytes]):
+class BlockingMirror(Mapping[Any, bytes]):  # Any: see Mirror
     """The keys with a prefix and their values, as a mapping that is always up to date.
 
     It begins with a ``with`` block, or when it is first read, and then lasts as long as the process. A process that is
@@ -376,7 +378,11 @@ class BlockingMirror(Mapping[str | bytes, bytes]):
     def __len__(self) -> int:
         return len(self._current(self._timeout_s))
 
-    def items(self) -> ItemsView[str | bytes, bytes]:
+    def keys(self) -> KeysView[bytes]:
+        """The keys, which are bytes."""
+        return KeysView(self)
+
+    def items(self) -> ItemsView[bytes, bytes]:
         """The keys and values at this moment."""
         return self._current(self._timeout_s).items()
 

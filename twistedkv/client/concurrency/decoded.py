@@ -20,7 +20,7 @@ class _Raw(Protocol):
     @property
     def is_current(self) -> bool: ...
     def __getitem__(self, key: bytes) -> bytes: ...
-    def items(self) -> ItemsView[str | bytes, bytes]: ...
+    def items(self) -> ItemsView[bytes, bytes]: ...
 
 
 V = TypeVar("V")
@@ -91,9 +91,8 @@ class Decoding(Mapping[str, V], Generic[Raw, V]):
         """Whether it follows the cluster. If not, it has the last known values."""
         return self._raw.is_current
 
-    def _entry(self, key: str | bytes, value: bytes) -> dict[str, V]:
+    def _entry(self, key: bytes, value: bytes) -> dict[str, V]:
         """One name with its value, or none if either is malformed."""
-        key = as_bytes(key)
         try:
             return {key.removeprefix(self._prefix).decode(): decoded(key, value, self._decode)}
         except ValueError as error:

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, ItemsView, Iterator, Mapping, ValuesView
+from collections.abc import Callable, ItemsView, Iterator, KeysView, Mapping, ValuesView
 from contextlib import suppress
 from dataclasses import replace
 from inspect import iscoroutine
 from itertools import groupby
+from typing import Any
 
 from twisted.internet.defer import Deferred
 from twisted.logger import Logger, LogLevel
@@ -28,7 +29,8 @@ from twistedkv.pb.rpc_pb2 import WatchCreateRequest
 _log = Logger()
 
 
-class Mirror(PersistentTask, Mapping[str | bytes, bytes]):
+# The keys are bytes, but a string can look one up. Only Any lets type checkers accept both.
+class Mirror(PersistentTask, Mapping[Any, bytes]):
     """The keys with a prefix and their values, as a mapping that is kept up to date until the end of the block.
 
     It is complete when the block begins. During an outage it keeps the last known values. Afterwards it has missed
@@ -70,7 +72,11 @@ class Mirror(PersistentTask, Mapping[str | bytes, bytes]):
             f"<mirror of {self._prefix.decode(errors='replace')!r}: {self._values if self._begun else 'not read yet'}>"
         )
 
-    def items(self) -> ItemsView[str | bytes, bytes]:
+    def keys(self) -> KeysView[bytes]:
+        """The keys, which are bytes."""
+        return KeysView(self)
+
+    def items(self) -> ItemsView[bytes, bytes]:
         """The keys and values at this moment."""
         return self._current().copy().items()
 

@@ -1,4 +1,4 @@
-"""Values as text and JSON, values that expire, and values that are computed from the ones before."""
+"""Values as text and JSON, values that are computed from the ones before, and how a ``KeyValue`` is printed."""
 
 from __future__ import annotations
 
@@ -9,12 +9,13 @@ from typing import Final, TypeVar
 
 from twisted.internet.task import deferLater
 
+from twistedkv.client.kv.expiring import new_lease, release
 from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import Code, KVError
 from twistedkv.pb.keys import as_bytes
 from twistedkv.pb.kv_pb2 import KeyValue
-from twistedkv.pb.methods import LEASE_GRANT, PUT, TXN
-from twistedkv.pb.rpc_pb2 import Compare, LeaseGrantRequest, PutRequest, PutResponse, RequestOp, TxnRequest
+from twistedkv.pb.methods import TXN
+from twistedkv.pb.rpc_pb2 import Compare, PutRequest, RequestOp, TxnRequest
 
 T = TypeVar("T")
 
@@ -60,34 +61,50 @@ def on_json(key: str | bytes, function: Callable[[T], T], default: T) -> Callabl
     return change
 
 
-async def put_expiring(channel: Channel, request: PutRequest, ttl_s: int) -> PutResponse:
-    """Put a key with a lease of its own, which nobody renews."""
-    if request.lease:
-        raise ValueError("specify either lease or ttl_s, not both")
-    request.lease = (await channel.unary(LEASE_GRANT, LeaseGrantRequest(TTL=checked_ttl(ttl_s)))).ID
-    return await channel.unary(PUT, request)
-
-
-def checked_ttl(ttl_s: int) -> int:
-    """Refuse what a server would silently turn into its shortest TTL."""
-    if not isinstance(ttl_s, int) or ttl_s < 1:
-        raise ValueError(f"ttl_s must be a whole number of seconds, at least 1, not {ttl_s!r}")
-    return ttl_s
-
-
-async def replace_value(channel: Channel, key: bytes, found: KeyValue | None, value: bytes, attempt: int) -> bool:
+async def replace_value(
+    channel: Channel, key: bytes, found: KeyValue | None, value: bytes, ttl_s: int | None, attempt: int
+) -> bool:
     """Write a value if the key is still as it was found. If not, wait for a moment, and return False.
 
     A transaction whose answer is lost is not repeated: if the key has changed then, nobody can tell who has changed it.
+
+    Args:
+        ttl_s: None: the key keeps its lease.
     """
-    if found is not None and found.value == value:
-        return True
-    unchanged = Compare(key=key, target=Compare.MOD, mod_revision=0 if found is None else found.mod_revision)
-    put = PutRequest(key=key, value=value, ignore_lease=found is not None)
-    if (await channel.unary(TXN, TxnRequest(compare=[unchanged], success=[RequestOp(request_put=put)]))).succeeded:
+    if ttl_s is None:
+        if found is not None and found.value == value:
+            return True
+        put = PutRequest(key=key, value=value, ignore_lease=found is not None)
+        is_written = await _put_if_unchanged(channel, put, found)
+    else:
+        async with new_lease(channel, key, ttl_s) as lease_id:
+            is_written = await _put_if_unchanged(channel, PutRequest(key=key, value=value, lease=lease_id), found)
+        if not is_written:
+            await release(channel, key, lease_id)
+        elif found is not None:
+            await release(channel, key, found.lease)
+    if is_written:
         return True
     if attempt >= _ATTEMPTS:
         raise ContentionError
     # By chance, so that rivals do not meet again.
     await deferLater(channel.reactor, random.uniform(0, min(_FIRST_PAUSE_S * 2**attempt, _LONGEST_PAUSE_S)))
     return False
+
+
+async def _put_if_unchanged(channel: Channel, put: PutRequest, found: KeyValue | None) -> bool:
+    unchanged = Compare(key=put.key, target=Compare.MOD, mod_revision=0 if found is None else found.mod_revision)
+    response = await channel.unary(TXN, TxnRequest(compare=[unchanged], success=[RequestOp(request_put=put)]))
+    return response.succeeded
+
+
+def _describe(pair: KeyValue) -> str:
+    return (
+        f"KeyValue(key={pair.key!r}, value={pair.value!r}, version={pair.version}, "
+        f"create_revision={pair.create_revision}, mod_revision={pair.mod_revision}, lease={pair.lease})"
+    )
+
+
+# Programs rely on getting protobuf's message, which cannot have a subclass. The class is from our own descriptor pool,
+# so this does not change the messages of other etcd libraries.
+KeyValue.__repr__ = KeyValue.__str__ = _describe  # type: ignore[assignment,method-assign]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from datetime import timedelta
 from typing import Any, Final, NamedTuple
 from urllib.parse import quote
 
@@ -23,6 +24,7 @@ from twistedkv.client.transport.openssl import FilePolicy, HTTPSOptions, connect
 from twistedkv.errors import Code, RPCError
 from twistedkv.protocols.sockets.transport import ProtocolFactory
 from twistedkv.protocols.tls.contexts import TLSConfig
+from twistedkv.waiting.durations import in_seconds
 
 FORM: Final = {"Content-Type": "application/x-www-form-urlencoded"}
 _LOST: Final = (ResponseFailed, RequestTransmissionFailed)
@@ -33,7 +35,7 @@ def http_agent(
     ca_file: FileName = "",
     cert_file: FileName = "",
     key_file: FileName = "",
-    timeout_s: float = TIMEOUT_S,
+    timeout_s: float | timedelta = TIMEOUT_S,
     pool: HTTPConnectionPool | None = None,
     reactor: object = None,
 ) -> IAgent:
@@ -53,7 +55,7 @@ def http_agent(
         from twisted.internet import reactor  # noqa: TID251 - the program has chosen it
     cert_file, key_file, ca_file = file_names(cert_file, key_file, ca_file)
     policy = FilePolicy(TLSConfig(cert_file, key_file, ca_file))
-    return Agent(reactor, policy, connectTimeout=timeout_s, pool=pool)
+    return Agent(reactor, policy, connectTimeout=in_seconds(timeout_s), pool=pool)
 
 
 class HTTPResponse(NamedTuple):

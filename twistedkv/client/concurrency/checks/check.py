@@ -15,6 +15,7 @@ from twistedkv.client.concurrency.checks.names import look_up
 from twistedkv.client.concurrency.checks.network import NetworkProbe
 from twistedkv.client.concurrency.checks.steps import run_blocking
 from twistedkv.client.concurrency.checks.targets import Target, is_url, parse_target
+from twistedkv.waiting.durations import in_seconds
 
 _PROBES: Final = {"tcp": NetworkProbe, "http": HttpProbe, "grpc": GrpcProbe}
 
@@ -62,8 +63,8 @@ class Check:
         self._url: Target | None
         vars(self).update(  # because it is frozen
             target=target,
-            interval_s=_seconds(interval_s),
-            timeout_s=_seconds(timeout_s),
+            interval_s=in_seconds(interval_s),
+            timeout_s=in_seconds(timeout_s),
             failures=failures,
             verify=verify,
             name=name,
@@ -108,7 +109,3 @@ class Check:
         else:
             return probe()
         return True
-
-
-def _seconds(duration: float | timedelta) -> float:
-    return duration.total_seconds() if isinstance(duration, timedelta) else duration

@@ -1,0 +1,102 @@
+"""Keys with a TTL. Each write grants a lease for its key alone, and revokes the one that the key had before.
+
+A lease is never renewed, and never attached again after its key has left it. Only the write that has replaced or
+deleted the key learns which lease that was. So writers in any number of processes need no other coordination, and none
+can revoke the lease of a later write. The HTTP API follows the same rules, with the same IDs.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+from datetime import timedelta
+from typing import Final, TypeVar
+
+from twistedkv.client.transport.channel import Channel
+from twistedkv.errors import Code, KVError, LeaseExistsError, PermissionDeniedError
+from twistedkv.pb.methods import DELETE_RANGE, LEASE_GRANT, LEASE_REVOKE, LEASE_TIME_TO_LIVE, PUT, Method, R
+from twistedkv.pb.ownleases import is_own_lease, own_lease_id
+from twistedkv.pb.rpc_pb2 import (
+    DeleteRangeRequest,
+    LeaseGrantRequest,
+    LeaseRevokeRequest,
+    LeaseTimeToLiveRequest,
+    PutRequest,
+    PutResponse,
+)
+from twistedkv.waiting.durations import in_whole_seconds
+
+Write = TypeVar("Write", PutRequest, DeleteRangeRequest)
+
+# After these errors a write may still be carried out. Revoking its lease would then delete the key.
+_UNDECIDED: Final = (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED, Code.CANCELLED, Code.UNKNOWN, Code.INTERNAL)
+
+
+def checked_ttl(ttl_s: int | timedelta) -> int:
+    """The seconds of a TTL. Refuses what a server would silently turn into its shortest TTL."""
+    seconds = in_whole_seconds(ttl_s)
+    if not isinstance(seconds, int) or seconds < 1:
+        raise ValueError(f"ttl_s must be a whole number of seconds, at least 1, or a timedelta, not {ttl_s!r}")
+    return seconds
+
+
+async def put_expiring(channel: Channel, request: PutRequest, ttl_s: int | timedelta) -> PutResponse:
+    """Put a key with a lease of its own, which nobody renews."""
+    if request.lease:
+        raise ValueError("specify either lease or ttl_s, not both")
+    wants_previous = request.prev_kv
+    async with new_lease(channel, request.key, checked_ttl(ttl_s)) as lease_id:
+        request.lease = lease_id
+        response = await _write_with_previous(channel, PUT, request)
+    await release(channel, request.key, response.prev_kv.lease)
+    if not wants_previous:
+        response.ClearField("prev_kv")
+    return response
+
+
+async def delete_with_lease(channel: Channel, key: bytes) -> bool:
+    """Delete a key, and its lease if it has one of its own. Returns whether the key existed."""
+    response = await _write_with_previous(channel, DELETE_RANGE, DeleteRangeRequest(key=key))
+    for previous in response.prev_kvs:
+        await release(channel, key, previous.lease)
+    return response.deleted > 0
+
+
+@asynccontextmanager
+async def new_lease(channel: Channel, key: bytes, ttl_s: int) -> AsyncIterator[int]:
+    """Grant a lease for the write in the block, and revoke it if the server refuses that write."""
+    lease_id = await _grant(channel, key, ttl_s)
+    try:
+        yield lease_id
+    except KVError as error:
+        if error.code not in _UNDECIDED:
+            await release(channel, key, lease_id)
+        raise
+
+
+async def release(channel: Channel, key: bytes, lease_id: int) -> None:
+    """Revoke a lease that a key does not have, if it was granted for that key. If that fails, it expires by itself."""
+    if not is_own_lease(key, lease_id):
+        return
+    with suppress(KVError):
+        lease = await channel.unary(LEASE_TIME_TO_LIVE, LeaseTimeToLiveRequest(ID=lease_id, keys=True))
+        if not lease.keys:  # a program may have attached other keys, so that they expire together with this one
+            await channel.unary(LEASE_REVOKE, LeaseRevokeRequest(ID=lease_id))
+
+
+async def _grant(channel: Channel, key: bytes, ttl_s: int) -> int:
+    while True:
+        request = LeaseGrantRequest(ID=own_lease_id(key, os.urandom(8)), TTL=ttl_s)
+        with suppress(LeaseExistsError):
+            return (await channel.unary(LEASE_GRANT, request)).ID
+
+
+async def _write_with_previous(channel: Channel, method: Method[Write, R], request: Write) -> R:
+    """Make a write, and ask for the key's previous state, unless the user may only write."""
+    if not request.prev_kv:
+        request.prev_kv = True
+        with suppress(PermissionDeniedError):
+            return await channel.unary(method, request)
+        request.prev_kv = False
+    return await channel.unary(method, request)
