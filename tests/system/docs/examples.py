@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import atexit
 import io
+import re
 import tokenize
 from contextlib import ExitStack
 from functools import cache
@@ -12,6 +13,8 @@ from pathlib import Path
 from tests import ROOT
 from tests.support.documentation import blocks
 from twistedkv import testing
+
+PROGRAM = re.compile(r"^(asyncio\.run|react|with BlockingClient)\(", re.MULTILINE)  # an example that is complete
 
 
 def python_examples(name: str) -> list[str]:

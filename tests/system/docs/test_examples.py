@@ -6,7 +6,6 @@ import ast
 import asyncio
 import io
 import os
-import re
 import subprocess
 import sys
 from codeop import CommandCompiler
@@ -19,10 +18,9 @@ from urllib.request import Request, urlopen
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.servers.processes import HANG_S, free_ports
-from tests.system.docs.examples import announced, localized, python_examples, variables_for
+from tests.system.docs.examples import PROGRAM, announced, localized, python_examples, variables_for
 from twistedkv import testing
 
-_PROGRAM = re.compile(r"^(asyncio\.run|react|with BlockingClient)\(", re.MULTILINE)
 _CA_OVERRIDES = ("REQUESTS_CA_BUNDLE", "CURL_CA_BUNDLE")  # of requests, stronger than what its caller says
 
 
@@ -67,7 +65,7 @@ class ExampleTests(SynchronousTestCase):
         with testing.server() as member:  # a new one, because the page looks back to before the first write
             self.patch(os, "environ", {**os.environ, **variables_for(member)})
             examples = [localized(each, member) for each in python_examples("client.md")]
-            programs = [each for each in examples if _PROGRAM.search(each)]
+            programs = [each for each in examples if PROGRAM.search(each)]
             self.assertGreater(len(programs), 0)
             for program in programs:
                 self.assertEqual(self.run_python("-c", program), announced(program))
