@@ -14,6 +14,7 @@ from twisted.internet.threads import blockingCallFromThread
 from twistedkv.cli.failures import CommandError, file_error
 from twistedkv.cli.services.following import Attempts, Reading, say
 from twistedkv.cli.services.output import Output
+from twistedkv.cli.services.readiness import notify_ready
 from twistedkv.cli.services.templates import Functions, Template
 from twistedkv.client.concurrency.checks import in_thread
 from twistedkv.client.discovery.catalog import Catalog
@@ -55,6 +56,7 @@ async def follow(channel: Channel, template: Template, file: Output, settle_s: f
                 if await file.write(content):
                     say(f"wrote {file.path}")
                 attempts.succeeded()
+                notify_ready()
             except (CommandError, KVError, OSError) as error:
                 if isinstance(error, KVError) and is_lasting(error) and not has_read:
                     raise

@@ -16,10 +16,11 @@ from twisted.internet.task import deferLater
 
 from twistedkv.cli.command import Command
 from twistedkv.cli.failures import CommandError, Status
-from twistedkv.cli.programs import STOP_SIGNALS, Program, SignalInbox, find_program, run_program
+from twistedkv.cli.programs import SignalInbox, find_program, run_program
 from twistedkv.cli.services.following import (
     Attempts,
     Reading,
+    Wait,
     log_to_terminal,
     program_argument,
     say,
@@ -27,11 +28,11 @@ from twistedkv.cli.services.following import (
     stop_timeout_option,
     text_of,
 )
+from twistedkv.cli.services.restarts import SPREAD_PAUSES, Supervisor, Timing, Turn, group_of
 from twistedkv.cli.session import run_connected
 from twistedkv.cli.terminal import printable
 from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import KVError
-from twistedkv.reactor import Reactor
 from twistedkv.waiting.deferreds import first_of
 
 # Whoever may write a key must not be able to run code by it, or to redirect the program's traffic.
@@ -115,41 +116,21 @@ class Variables:
 
 
 async def _supervise(
-    source: Variables, arguments: Sequence[str], on_change: str | signal.Signals, settle_s: float, timeout_s: float
+    source: Variables, arguments: Sequence[str], on_change: Turn | signal.Signals, settle_s: float, timing: Timing
 ) -> int:
     """Run the program until it ends by itself or by a signal from outside, and return its status."""
     log_to_terminal()
     reactor, variables = source.channel.reactor, await source.first()
-    with SignalInbox(reactor, timeout_s) as signals:
-        program = Program(reactor, arguments, variables)
-        try:
-            while program.status is None:
-                news: list[dict[str, str]] = []
-                changing = Deferred.fromCoroutine(source.other_than(variables, settle_s)).addCallback(news.append)
-                await first_of(program.when_ended(), changing, Deferred.fromCoroutine(signals.pass_on(program)))
-                if not news:
-                    break
-                (variables,) = news
-                if isinstance(on_change, signal.Signals):
-                    program.signal(on_change)
-                elif await _stop_for_restart(reactor, program, signals, timeout_s):
-                    program = Program(reactor, arguments, variables)
-        finally:
-            await signals.stop(program, timeout_s)
-    return program.status or 0
-
-
-async def _stop_for_restart(reactor: Reactor, program: Program, signals: SignalInbox, timeout_s: float) -> bool:
-    """Stop the program. Returns False if it must not start again, because it was asked to end."""
-    if not signals.received.isdisjoint(STOP_SIGNALS):
-        signals.received -= {signal.SIGINT, signal.SIGQUIT}  # some programs go on after these
-        passing = Deferred.fromCoroutine(signals.pass_on(program))
-        await first_of(program.when_ended(), deferLater(reactor, timeout_s), passing)
-    if program.status is not None or not signals.received.isdisjoint(STOP_SIGNALS):
-        return False
-    say("the settings have changed; restarting the program")
-    await signals.stop(program, timeout_s)
-    return signals.received.isdisjoint(STOP_SIGNALS)
+    with SignalInbox(reactor, timing.stop_timeout_s) as signals:
+        supervisor = Supervisor(
+            reactor=reactor,
+            arguments=arguments,
+            other_than=partial(source.other_than, settle_s=settle_s),
+            on_change=on_change,
+            timing=timing,
+            signals=signals,
+        )
+        return await supervisor.run(variables)
 
 
 def _action(_: click.Context, __: click.Parameter, text: str | None) -> str | signal.Signals | None:
@@ -168,6 +149,27 @@ def _action(_: click.Context, __: click.Parameter, text: str | None) -> str | si
 )
 @click.option("--on-change", metavar="restart|SIGNAL", callback=_action, help="What to do when the variables change.")
 @click.option("--allow", multiple=True, metavar="NAME", help="Let a key set this variable, such as PATH.")
+@click.option(
+    "--restart-group",
+    metavar="NAME",
+    help="Instances with the same name restart one after the other. By default, the first prefix.",
+)
+@click.option(
+    "--restart-pause",
+    "pause_s",
+    type=Wait(),
+    default="5s",
+    show_default=True,
+    help="How long a restarted program has to run before the next instance restarts.",
+)
+@click.option(
+    "--ready-timeout",
+    "ready_timeout_s",
+    type=Wait(),
+    default="5m",
+    show_default=True,
+    help="How long a restarted program may take to send READY=1, if it has sent that before.",
+)
 @settle_option
 @stop_timeout_option
 def run(
@@ -175,14 +177,18 @@ def run(
     prefixes: Sequence[str],
     on_change: str | signal.Signals | None,
     allow: Sequence[str],
+    restart_group: str | None,
     settle_s: float,
-    stop_timeout_s: float,
+    **times: float,
 ) -> None:
     """Run a program with keys as its environment variables.
 
     Below the prefix settings/shop/, the key settings/shop/db/pool-size becomes DB_POOL_SIZE. Signals and the exit
     status are passed on. A signal does not change the variables of a running program; it is for one that reads the keys
     itself.
+
+    Instances restart one after the other, on any number of machines. If the program fails with the new variables, it
+    gets the previous ones back.
     """
     if not program or "" in prefixes:
         raise CommandError("specify a prefix and a program: run --env PREFIX -- PROGRAM", Status.BAD_ARGUMENTS)
@@ -190,12 +196,19 @@ def run(
 
     source = partial(Variables, prefixes=prefixes, allowed=allowed)
     if on_change is not None:
-        status = run_connected(lambda kv: _supervise(source(kv), program, on_change, settle_s, stop_timeout_s))
-        raise click.exceptions.Exit(status)
+        # Later prefixes often differ between the instances of a service, for example by the machine's name.
+        group, timing = group_of(restart_group or prefixes[0]), Timing(**times)
+
+        async def supervise(channel: Channel) -> int:
+            turn = Turn(channel, group, SPREAD_PAUSES * timing.pause_s)
+            action = on_change if isinstance(on_change, signal.Signals) else turn
+            return await _supervise(source(channel), program, action, settle_s, timing)
+
+        raise click.exceptions.Exit(run_connected(supervise))
     if os.getpid() == 1:  # the program would have to reap orphans, and would ignore signals that it does not handle
 
         async def run_as_init(kv: Channel) -> int:
-            return await run_program(kv.reactor, program, await source(kv).first(), stop_timeout_s)
+            return await run_program(kv.reactor, program, await source(kv).first(), times["stop_timeout_s"])
 
         raise click.exceptions.Exit(run_connected(run_as_init))
     variables = run_connected(lambda kv: source(kv).first())

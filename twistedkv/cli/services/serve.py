@@ -17,6 +17,7 @@ from twistedkv.cli.failures import CommandError, Status
 from twistedkv.cli.programs import SignalInbox, run_until
 from twistedkv.cli.services.consul.resource import datacenter_option
 from twistedkv.cli.services.following import log_to_terminal, say
+from twistedkv.cli.services.readiness import notify_ready
 from twistedkv.cli.services.web import CatalogSite
 from twistedkv.cli.session import connected
 from twistedkv.client.discovery.catalog import Catalog
@@ -84,6 +85,7 @@ async def serve(
             async with catalog:
                 served = [f"{what} on {shown(*where)}" for what, where in (("DNS", dns), ("HTTP", http)) if where]
                 say(f"serving {' and '.join(served)}")
+                notify_ready()
                 await Deferred()
 
         await run_until(Deferred.fromCoroutine(follow()), Deferred.fromCoroutine(signals.until_stop(None)))
