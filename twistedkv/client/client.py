@@ -10,14 +10,13 @@ from typing import Any, TypeVar, cast, overload
 
 from twistedkv.client.asyncioreactor import ChannelPerLoop
 from twistedkv.client.awaitable import AwaitableDeferred, returns_deferred
-from twistedkv.client.concurrency.checks import Check
 from twistedkv.client.concurrency.decoded import DecodedMirror
 from twistedkv.client.concurrency.election import Election
 from twistedkv.client.concurrency.leading import Leading
 from twistedkv.client.concurrency.lease import Lease
 from twistedkv.client.concurrency.lock import LeasedLock, Lock
 from twistedkv.client.concurrency.mirror import Mirror
-from twistedkv.client.concurrency.registration import Registration
+from twistedkv.client.concurrency.registration import Checks, Registration
 from twistedkv.client.discovery.catalog import Catalog
 from twistedkv.client.kv.changes import Change, Changes
 from twistedkv.client.kv.instances import Instance
@@ -338,21 +337,19 @@ class Client:
         value: str | bytes = "",
         ttl_s: int = 10,
         *,
-        check: Check | str | Callable[[], object] | None = None,
+        check: Checks = None,
     ) -> Registration:
         """Keep a key as long as the program runs: ``async with kv.register(Instance("web", "10.0.0.5:8080"))``.
 
         Args:
             key: an instance of a service, or any key with its ``value``.
             ttl_s: how long the key remains if this program crashes.
-            check: the key exists only while this :class:`Check`, or one with this target, passes.
+            check: the key exists only while this :class:`Check`, or one with this target, passes. May be a list.
         """
-        if isinstance(key, Instance):
-            if value:
-                raise TypeError("an instance has no value; pass its TTL as ttl_s")
-            value, key = key.encoded(), key.key
-        check = check if check is None or isinstance(check, Check) else Check(check)
-        return Registration(self.channel, as_bytes(key), as_bytes(value), ttl_s, check)
+        if isinstance(key, Instance) and value:
+            raise TypeError("an instance has no value; pass its TTL as ttl_s")
+        key = key if isinstance(key, Instance) else as_bytes(key)
+        return Registration(self.channel, key, as_bytes(value), ttl_s, check)
 
     @returns_deferred
     async def services(self, name: str = "", tag: str = "") -> list[Instance]:

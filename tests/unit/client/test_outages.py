@@ -13,7 +13,7 @@ from twistedkv.client.client import Client
 from twistedkv.client.concurrency.election import NotElectedError
 from twistedkv.client.kv.changes import Change
 from twistedkv.client.kv.txn import Key
-from twistedkv.errors import EmptyKeyError, LeaseNotFoundError, PermissionDeniedError, RPCError
+from twistedkv.errors import EmptyKeyError, KVError, PermissionDeniedError, RPCError
 from twistedkv.pb.methods import COMPACT, RANGE, WATCH
 from twistedkv.pb.rpc_pb2 import CompactionRequest
 from twistedkv.protocols.rpc import Call, ServerMethod
@@ -420,15 +420,15 @@ class RegistrationTests(OutageCase):
         self.compact_in_an_outage(deleted="workers/")
         self.assertEqual(self.value(), b"here")
 
-    def test_update_while_a_new_lease_is_granted(self) -> None:
-        """A value that is set while there is no lease is written with the next one."""
+    def test_update_in_an_outage(self) -> None:
+        """A value that cannot be set now is written with the next lease."""
         registration = self.enter(self.kv.register("workers/7", "here", TTL_S))
-        self.run_now(self.other.delete("workers/7"))
-        self.cluster.silent |= {1, 2}
-        self.cluster.advance(0.5)
-        self.failureResultOf(registration.update("there"), LeaseNotFoundError)
-        self.cluster.silent.clear()
-        self.cluster.advance(1)
+        for port in (1, 2):
+            self.cluster.stop(port)
+        self.cluster.advance(OUTAGE_S)
+        updating = self.begin(registration.update("there"))
+        self.outage(6)
+        self.failureResultOf(updating, KVError)
         found = self.run_now(self.other.get("workers/7"))
         self.assertEqual((found.value, found.lease > 0), (b"there", True))
 

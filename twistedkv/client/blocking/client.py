@@ -25,7 +25,7 @@ from twistedkv.client.blocking.wrappers import (
     BlockingRegistration,
 )
 from twistedkv.client.client import Client, Pairs
-from twistedkv.client.concurrency.checks import Check
+from twistedkv.client.concurrency.registration import Checks
 from twistedkv.client.kv.changes import Change
 from twistedkv.client.kv.instances import Instance
 from twistedkv.client.kv.txn import GrantedLease, Outcome
@@ -252,14 +252,14 @@ class BlockingClient:
         value: str | bytes = "",
         ttl_s: int = 10,
         *,
-        check: Check | str | Callable[[], object] | None = None,
+        check: Checks = None,
     ) -> BlockingRegistration:
         """Keep a key as long as the program runs: ``with kv.register(Instance("web", "10.0.0.5:8080"))``.
 
         Args:
             key: an instance of a service, or any key with its ``value``.
             ttl_s: how long the key remains if this program crashes.
-            check: the key exists only while this :class:`Check`, or one with this target, passes.
+            check: the key exists only while this :class:`Check`, or one with this target, passes. May be a list.
         """
         thread, client = self._connect()
         return BlockingRegistration(thread, client.register(key, value, ttl_s, check=check))

@@ -10,7 +10,7 @@ from tests.support.logs import logged_warnings
 from tests.support.memorycluster import MemoryClusterCase
 from twistedkv.client import Check, Client
 from twistedkv.errors import PermissionDeniedError
-from twistedkv.pb.methods import LEASE_KEEP_ALIVE, PUT, TXN
+from twistedkv.pb.methods import LEASE_KEEP_ALIVE, TXN
 from twistedkv.pb.rpc_pb2 import LeaseKeepAliveRequest
 from twistedkv.protocols.rpc import Call, ServerMethod
 
@@ -102,11 +102,14 @@ class CheckedTests(MemoryClusterCase):
         self.failureResultOf(self.begin(self.registration.__aenter__()), PermissionDeniedError)
 
     def test_lost_permission(self) -> None:
-        """Attempts that are refused for a long time leave no leases to remember."""
-        self.cluster.replace(ServerMethod(PUT, refuse))
+        """Attempts that are refused for a long time are reported, and leave no leases behind."""
         self.enter()
+        self.cluster.replace(ServerMethod(TXN, refuse))
+        self.cluster.disconnect(1)
+        self.run_now(self.other.delete("key"))
         self.assertIsNone(self.after(60))
-        self.assertLessEqual(len(self.registration._holders), 2)
+        self.assertIsInstance(self.registration.last_error, PermissionDeniedError)
+        self.assertLessEqual(len(self.member.answer("LeaseLeases").leases), 1)
 
     def test_invalid_checks(self) -> None:
         """A check that could never work is refused when it is made."""

@@ -70,19 +70,6 @@ class Health:
         finally:
             repeating.cancel()
 
-    async def until_passing(self) -> None:
-        """Wait for a check that passes."""
-        await self._run_once()
-        while not self.result.is_passing:
-            await self._pause()
-            await self._run_once()
-
-    async def until_failing(self) -> None:
-        """Wait until enough checks in a row have failed."""
-        while self.result.is_passing:
-            await self._pause()
-            await self._run_once()
-
     async def _pause(self) -> None:
         await self._shared.batches.sleep(self._check.interval_s / (2 if self._failures else 1))
 
