@@ -3,95 +3,171 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any
+from contextlib import AsyncExitStack
+from pathlib import Path
+from typing import Any, Final
 
 import click
+from click.core import ParameterSource
 from twisted.internet.defer import Deferred
 from twisted.internet.task import deferLater
 
-from twistedkv.cli.command import Command
+from twistedkv.cli.command import Command, arguments_after_dashes
 from twistedkv.cli.failures import Status, as_command_error
 from twistedkv.cli.options import Duration
 from twistedkv.cli.programs import Program, SignalInbox, find_program, run_until
-from twistedkv.cli.services.following import Wait, log_to_terminal, program_argument, stop_timeout_option
+from twistedkv.cli.services.following import Wait, log_to_terminal, stop_timeout_option
+from twistedkv.cli.services.servicefile import ServiceFile, instance_with_port
 from twistedkv.cli.session import connected
 from twistedkv.client.concurrency.checks import Check
-from twistedkv.client.concurrency.registration import Registration
-from twistedkv.client.kv.instances import Instance
+from twistedkv.client.concurrency.registration import Offer, Registrations
 from twistedkv.client.transport.channel import Channel
+from twistedkv.reactor import Reactor
 from twistedkv.waiting.deferreds import first_of
+
+_INSTANCE_FLAGS: Final = ("--tag", "--meta", "--weight", "--check")  # and all that begin like these
 
 
 @click.command(
     cls=Command, example="service register web 10.0.0.5:8080 --check http://127.0.0.1:8080/health -- ./server"
 )
-@click.argument("name")
-@click.argument("address")
-@program_argument
+@click.argument("words", nargs=-1, metavar="[NAME ADDRESS] [-- PROGRAM...]")
+@click.option("--file", metavar="FILE", help="Register the instances in this YAML file instead, and follow it.")
 @click.option("--tag", "tags", multiple=True, metavar="TAG", help="A label for the instance. Can be repeated.")
-@click.option("--check", metavar="URL|COMMAND", help="An http://, https:// or tcp:// URL, or a shell command.")
+@click.option("--meta", multiple=True, metavar="NAME=VALUE", help="Metadata of the instance. Can be repeated.")
+@click.option("--weight", type=int, default=1, show_default=True, help="Its share of the requests.")
+@click.option(
+    "--check",
+    "checks",
+    multiple=True,
+    metavar="URL|COMMAND",
+    help="An http(s)://, tcp:// or grpc(s):// URL, or a shell command. Can be repeated; all must pass.",
+)
 @click.option("--check-interval", type=Duration(), default="1s", show_default=True, help="Time between two checks.")
 @click.option("--check-timeout", type=Duration(), default="1s", show_default=True, help="Time limit of a check.")
 @click.option("--check-failures", type=int, default=2, show_default=True, help="Failures in a row that count.")
+@click.option("--check-header", multiple=True, metavar="'NAME: VALUE'", help="For HTTP and gRPC. Can be repeated.")
 @click.option("--check-cacert", metavar="FILE", help="CA of an https:// check, instead of the system's.")
 @click.option("--check-insecure", is_flag=True, help="Do not verify the certificate of an https:// check.")
 @click.option("--ttl", type=Wait(), default="10s", show_default=True, help="How long a killed instance stays.")
 @click.option("--drain", type=Wait(), default="2s", show_default=True, help="Time between leaving and SIGTERM.")
 @stop_timeout_option
-@connected
-async def register(
-    channel: Channel,
-    /,
-    name: str,
-    address: str,
-    program: Sequence[str],
-    tags: Sequence[str],
-    ttl: float,
-    drain: float,
-    stop_timeout_s: float,
-    **options: Any,
-) -> None:
+def register(words: Sequence[str], file: str | None, **options: Any) -> None:
     """Keep an instance registered while PROGRAM runs and the check passes.
 
     Without PROGRAM, this runs until it is stopped. On SIGTERM or SIGINT, the instance leaves first, so that no new
     requests are sent to it, and then the program is stopped. Other signals and the exit status are passed on.
+
+    With --file, one process registers many instances. It reads the file again when that changes, and on SIGHUP:
+
+    \b
+      services:
+        - name: web
+          address: 10.0.0.5:8080
+          checks:
+            - url: http://127.0.0.1:8080/health
     """
-    log_to_terminal()
+    program = arguments_after_dashes() or []
+    names = words[: len(words) - len(program)]
+    if len(names) > 2 or (names and file is not None):
+        raise click.UsageError("give NAME and ADDRESS, or --file; put -- before a program and its arguments")
+    source = None
     with as_command_error(ValueError, status=Status.BAD_ARGUMENTS):
-        instance, check = Instance(name, address, tags), _check(options)
-        if instance.port is None:
-            raise ValueError(f"{address} has no port; write it as in {instance.address}:8080")
-        registration = Registration(channel, instance.key, instance.encoded(), max(1, round(ttl)), check)
+        if file is not None:
+            _refuse_instance_flags()
+            source = ServiceFile(Path(file))
+            offers, what = source.load(), f"register the instances of {file}"
+        elif len(names) == 2:
+            name, address = names
+            offer = _offer(name, address, options)
+            offers, what = [offer], f"register {offer.key.decode()!r}"
+        else:
+            raise click.UsageError("give NAME and ADDRESS, or --file")
     if program:
         find_program(program[0])
-    await registration.check_permission()
-    with SignalInbox(channel.reactor) as signals:
+    _register(what, offers, source, program, options["ttl"], options["drain"], options["stop_timeout_s"])
+
+
+@connected
+async def _register(
+    channel: Channel,
+    /,
+    what: str,
+    offers: Sequence[Offer],
+    source: ServiceFile | None,
+    program: Sequence[str],
+    ttl_s: float,
+    drain_s: float,
+    stop_timeout_s: float,
+) -> None:
+    log_to_terminal()
+    registrations = Registrations(channel, what, offers, max(1, round(ttl_s)), drain_s)
+    await registrations.check_permission()
+    async with AsyncExitStack() as stack:
+        signals = stack.enter_context(SignalInbox(channel.reactor))
+        stack.push_async_callback(registrations.__aexit__)  # the reports stay until the program has ended
         running = Program(channel.reactor, program, {}) if program else None
-        stopping = Deferred.fromCoroutine(signals.until_stop(running))
+        stopping = Deferred.fromCoroutine(signals.until_stop(running, on_hangup=source.reload if source else None))
         try:
             ended = [running.when_ended()] if running else []
-            await run_until(Deferred.fromCoroutine(_stay(registration)), stopping, *ended)
+            await run_until(Deferred.fromCoroutine(_stay(channel.reactor, registrations, source)), stopping, *ended)
         finally:
+            await registrations.leave()
             if running and running.status is None:
                 asked_again = Deferred.fromCoroutine(signals.until_stop(running))
-                await first_of(deferLater(channel.reactor, drain), running.when_ended(), asked_again)
+                await first_of(deferLater(channel.reactor, drain_s), running.when_ended(), asked_again)
             if running:
                 await signals.stop(running, stop_timeout_s)
     raise click.exceptions.Exit(running.status or 0 if running else 0)
 
 
-def _check(options: dict[str, Any]) -> Check | None:
-    if options["check"] is None:
-        return None
-    return Check(
-        options["check"],
-        interval_s=options["check_interval"],
-        timeout_s=options["check_timeout"],
-        failures=options["check_failures"],
-        verify=options["check_cacert"] or not options["check_insecure"],
-    )
-
-
-async def _stay(registration: Registration) -> None:
-    async with registration:
+async def _stay(reactor: Reactor, registrations: Registrations, source: ServiceFile | None) -> None:
+    async def begin() -> None:
+        await registrations.begin()
         await Deferred()
+
+    following = [Deferred.fromCoroutine(source.follow(reactor, registrations.change))] if source else []
+    await first_of(Deferred.fromCoroutine(begin()), *following)
+
+
+def _refuse_instance_flags() -> None:
+    context = click.get_current_context()
+    for option in context.command.params:
+        is_given = context.get_parameter_source(option.name or "") is ParameterSource.COMMANDLINE
+        if is_given and option.opts[0].startswith(_INSTANCE_FLAGS):
+            raise ValueError(f"{option.opts[0]} cannot be used with --file; write it in the file")
+
+
+def _offer(name: str, address: str, options: dict[str, Any]) -> Offer:
+    meta = _pairs(options["meta"], "=", "--meta takes NAME=VALUE")
+    instance = instance_with_port(name, address, tags=options["tags"], meta=meta, weight=options["weight"])
+    headers = _pairs(options["check_header"], ":", "--check-header takes 'NAME: VALUE'")
+    if headers and not any(map(_takes_headers, options["checks"])):
+        raise ValueError("--check-header requires an HTTP or gRPC --check")
+    checks = [
+        Check(
+            target,
+            interval_s=options["check_interval"],
+            timeout_s=options["check_timeout"],
+            failures=options["check_failures"],
+            verify=options["check_cacert"] or not options["check_insecure"],
+            headers={name: value.strip() for name, value in headers.items()} if _takes_headers(target) else {},
+        )
+        for target in options["checks"]
+    ]
+    return Offer.of(instance, checks)
+
+
+def _takes_headers(target: str) -> bool:
+    return target.lower().startswith(("http://", "https://", "grpc://", "grpcs://"))
+
+
+def _pairs(texts: Sequence[str], separator: str, usage: str) -> dict[str, str]:
+    """Errors do not quote a text, which may be a password."""
+    pairs: dict[str, str] = {}
+    for text in texts:
+        name, found, value = text.partition(separator)
+        if not found or name in pairs:
+            raise ValueError(f"{usage}, and each NAME only once")
+        pairs[name] = value
+    return pairs

@@ -1,0 +1,441 @@
+"""Reads and follows the file of ``service register --file``.
+
+The file is read as YAML's nodes, not as Python's values: each node knows its line, and ``1.10`` and ``no`` stay text.
+"""
+
+from __future__ import annotations
+
+import codecs
+import os
+import re
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass
+from difflib import get_close_matches
+from functools import partial
+from pathlib import Path
+from typing import Any, Final
+
+import yaml
+from twisted.internet.defer import CancelledError, Deferred
+from twisted.internet.task import deferLater
+from yaml import MappingNode, Node, ScalarNode, SequenceNode
+
+from twistedkv.cli.services.following import say
+from twistedkv.client.concurrency.checks import Check, in_thread
+from twistedkv.client.concurrency.registration import Offer
+from twistedkv.client.kv.instances import Instance
+from twistedkv.gocompat.durations import parse_duration_s
+from twistedkv.reactor import Reactor
+from twistedkv.waiting.repeatederror import RepeatedError
+
+MAX_FILE_BYTES: Final = 4 << 20
+MAX_CHECKS: Final = 32  # of an instance
+MAX_TAGS: Final = 256
+
+_MAX_DEPTH: Final = 32  # of nested lists and mappings, and of merges
+_POLL_S: Final = 0.5  # a change counts when two reads in a row agree, because editors write in several steps
+_REST_S: Final = 3.0  # of a file that is written in place, perhaps by a slow script
+_RETRY_S: Final = 5.0  # an invalid file may become valid without a change, when a CA file that it names appears
+
+_ENCODINGS: Final = {  # UTF-32 first, because its mark begins with that of UTF-16
+    codecs.BOM_UTF32_LE: "utf-32",
+    codecs.BOM_UTF32_BE: "utf-32",
+    codecs.BOM_UTF16_LE: "utf-16",
+    codecs.BOM_UTF16_BE: "utf-16",
+}
+_BOOLEANS: Final = {"true": True, "yes": True, "on": True, "false": False, "no": False, "off": False}
+_NULL: Final = "tag:yaml.org,2002:null"
+_MERGE: Final = "tag:yaml.org,2002:merge"
+
+_INSTANCE_FIELDS: Final = ("name", "address", "tags", "meta", "weight", "checks")
+_CHECK_FIELDS: Final = ("url", "command", "name", "interval", "timeout", "failures", "headers", "cacert", "insecure")
+_HINTS: Final = {  # for the fields of Consul's service definitions, in lower case and without underscores
+    "service": "write a list, such as services: [{name: web, address: 10.0.0.5:8080}]",
+    "id": "remove it, because the name and the address identify an instance",
+    "checkid": "use name",
+    "port": "write the port in the address, as in address: 10.0.0.5:8080",
+    "weights": "write one number, as in weight: 10",
+    "check": "write a list, as in checks: [{url: http://127.0.0.1:8080/health}]",
+    "http": "write url: http://127.0.0.1:8080/health",
+    "tcp": "write url: tcp://127.0.0.1:8080",
+    "grpc": "write url: grpc://127.0.0.1:8080/SERVICE",
+    "grpcusetls": "write url: grpcs://127.0.0.1:8080/SERVICE",
+    "args": "write a shell command, as in command: pg_isready -q",
+    "script": "use command",
+    "header": "use headers, with one value for each name",
+    "method": "a check sends GET; for another method, use a command with curl",
+    "tlsskipverify": "use insecure",
+    "failuresbeforecritical": "use failures",
+    "ttl": "there are no TTL checks, and --ttl says how long the instances outlast this process",
+    "deregistercriticalserviceafter": "remove it, because a failing instance gets no requests and ends with tkv",
+    "token": "remove it, and log in with --user or a certificate",
+}
+
+
+class ServiceFileError(ValueError):
+    """The message has the file, the line if there is one, and the cause."""
+
+
+class _LineError(Exception):
+    """What is wrong in a line, which counts from 1."""
+
+    def __init__(self, line: int, cause: object) -> None:
+        super().__init__(cause)
+        self.line = line
+
+
+@dataclass(frozen=True, slots=True)
+class _Version:
+    """What one read of the file has found."""
+
+    content: bytes
+    inode: int
+
+    @property
+    def has_ending(self) -> bool:
+        """Whether it ends with a whole line, or as JSON does."""
+        return self.content.rstrip(b"\0").endswith((b"\n", b"}", b"]"))  # UTF-16 and UTF-32 add zeros
+
+
+class ServiceFile:
+    """A file with instances. It is always opened by its name, so it may be replaced, or be a link that changes.
+
+    The first part of a YAML file is often valid, but lacks instances or checks. So a file that is written in place has
+    to rest for longer than one that is replaced, and must not stop in the middle of a line.
+    """
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+        self._is_pipe = False
+        self._in_use = _Version(b"", 0)  # the last one that was accepted
+        self._last_read: _Version | str | None = None  # or why there is none
+        self._is_in_place = False  # the last change was not an atomic replacement
+        self._is_asked = False  # to reload
+        self._due_s = 0.0  # when to try what was last read
+        self._last_error = RepeatedError()
+
+    def load(self) -> list[Offer]:
+        """Its instances. Blocks, and raises ServiceFileError."""
+        version = self._read()
+        offers = self._parse(version.content)
+        self._in_use = self._last_read = version
+        self._is_pipe = self._path.exists() and not self._path.is_file()
+        return offers
+
+    def reload(self) -> None:
+        """Let :meth:`follow` take the file for complete, and report the outcome even if the file has not changed."""
+        if self._is_pipe:
+            say(f"the instances stay as they are: {self._path} is not a regular file, so it cannot be read again")
+        self._is_asked = True
+
+    async def follow(self, reactor: Reactor, changed: Callable[[Sequence[Offer]], None]) -> None:
+        """Pass on each valid change, and report each invalid one, until this is cancelled.
+
+        Files are read in a thread, so that a disk that hangs does not end the lease.
+        """
+        if self._is_pipe:
+            await Deferred()
+        while True:
+            await deferLater(reactor, _POLL_S)
+            try:
+                offers = await self._changed_offers(reactor)
+            except CancelledError:
+                raise
+            except Exception as error:  # also if no thread can be started: that must not end the registrations
+                self._due_s = reactor.seconds() + _RETRY_S
+                if self._last_error.is_new(error):
+                    say(f"the instances stay as they are: {error}")
+                continue
+            if offers is not None:
+                changed(offers)
+                say(f"{self._path} now has {len(offers)} instance{'' if len(offers) == 1 else 's'}")
+
+    async def _changed_offers(self, reactor: Reactor) -> list[Offer] | None:
+        """None unless there is a reason to use the file, and it is the same as at the last call."""
+        found = await in_thread(reactor, self._version_or_cause)
+        if found != self._last_read:
+            self._note_change(found, reactor.seconds())
+            return None
+        is_in_use = isinstance(found, _Version) and found.content == self._in_use.content
+        if self._is_asked:
+            self._is_asked = self._is_in_place = False
+            self._last_error.clear()
+        elif (is_in_use and self._last_error.text is None) or reactor.seconds() < self._due_s:
+            return None
+        if isinstance(found, str):
+            raise ServiceFileError(found)
+        offers = await in_thread(reactor, partial(self._parse, found.content))
+        if self._is_in_place and self._in_use.has_ending and not found.has_ending:
+            raise ServiceFileError(f"{self._path}: the file seems cut off; end its last line, or send SIGHUP")
+        self._in_use = found
+        self._last_error.clear()
+        return offers
+
+    def _note_change(self, found: _Version | str, now_s: float) -> None:
+        before, self._last_read = self._last_read, found
+        is_replaced = isinstance(before, _Version) and isinstance(found, _Version) and before.inode != found.inode
+        self._is_in_place = not is_replaced
+        self._due_s = now_s if is_replaced else now_s + _REST_S
+
+    def _version_or_cause(self) -> _Version | str:
+        try:
+            return self._read()
+        except ServiceFileError as error:
+            return str(error)
+
+    def _read(self) -> _Version:
+        try:
+            with self._path.open("rb") as file:
+                version = _Version(file.read(MAX_FILE_BYTES + 1), os.fstat(file.fileno()).st_ino)
+        except OSError as error:
+            raise ServiceFileError(f"{self._path}: {(error.strerror or str(error)).lower()}") from None
+        if len(version.content) > MAX_FILE_BYTES:
+            raise ServiceFileError(f"{self._path}: the file is larger than {MAX_FILE_BYTES >> 20} MiB")
+        return version
+
+    def _parse(self, content: bytes) -> list[Offer]:
+        try:
+            return _offers(_document(_decoded(content)), self._path.parent)
+        except _LineError as error:
+            raise ServiceFileError(f"{self._path}:{error.line}: {error}") from None
+
+
+def instance_with_port(name: str, address: str, **fields: Any) -> Instance:
+    """An instance that can be registered. Raises ValueError."""
+    instance = Instance(name, address, **fields)
+    _ = instance.key  # checks the name
+    if instance.port is None:
+        raise ValueError(f"{instance.address} has no port; write it as in {instance.address}:8080")
+    return instance
+
+
+def _decoded(content: bytes) -> str:
+    encoding = next((name for mark, name in _ENCODINGS.items() if content.startswith(mark)), "utf-8-sig")
+    try:
+        return content.decode(encoding)
+    except UnicodeDecodeError as error:
+        raise _LineError(
+            content.count(b"\n", 0, error.start) + 1, "this is not UTF-8; save the file as UTF-8"
+        ) from None
+
+
+def _document(text: str) -> Node:
+    loader = getattr(yaml, "CSafeLoader", yaml.SafeLoader)  # only libyaml takes the tabs in JSON
+    try:
+        _check_events(yaml.parse(text, loader))
+        documents: list[Node] = [each for each in yaml.compose_all(text, loader) if each.tag != _NULL]
+    except yaml.MarkedYAMLError as error:
+        line = error.problem_mark.line if error.problem_mark else 0
+        hint = _syntax_hint(text.split("\n")[max(0, line - 1) : line + 1])
+        raise _LineError(line + 1, f"this is not YAML or JSON: {error.problem or error.context}{hint}") from None
+    except yaml.YAMLError:
+        control = re.search(r"[\0-\x08\x0b\x0c\x0e-\x1f\x7f-\x84\x86-\x9f]", text)
+        line = text.count("\n", 0, control.start() if control else 0)
+        raise _LineError(line + 1, "there is a control character; save the file as plain text in UTF-8") from None
+    if not documents:
+        raise _LineError(1, "the file is empty; to register nothing, write services: []")
+    if len(documents) > 1:
+        raise _error(documents[1], "a second document begins; put all instances into one list")
+    return documents[0]
+
+
+def _syntax_hint(lines: Sequence[str]) -> str:
+    """The parser may notice a mistake only in the next line."""
+    if any(re.match(r" *\t", each) for each in lines):
+        return "; indent with spaces, not tabs"
+    if any("\N{NO-BREAK SPACE}" in each for each in lines):
+        return "; replace the no-break space in this line or the one before it"
+    return ""
+
+
+def _check_events(events: Iterable[Any]) -> None:
+    """Find what cannot be left until the nodes are composed."""
+    depth = 0
+    for event in events:
+        line = event.start_mark.line + 1
+        depth += isinstance(event, yaml.CollectionStartEvent) - isinstance(event, yaml.CollectionEndEvent)
+        if depth > _MAX_DEPTH:  # libyaml would overflow the stack
+            raise _LineError(line, "lists and mappings are nested too deeply")
+        if isinstance(event, yaml.ScalarEvent) and (event.tag or "").startswith("!"):
+            # YAML would drop the ! of "! grep -q down state", which reverses the check.
+            raise _LineError(line, "put text that begins with ! in quotes")
+
+
+def _offers(document: Node, directory: Path) -> list[Offer]:
+    if not isinstance(document, MappingNode):
+        raise _error(document, "the file must begin with services:, which is followed by a list of instances")
+    services = _fields(document, "the file", ("services",)).get("services")
+    if services is None:
+        raise _error(document, "there is no list of services; to register nothing, write services: []")
+    offers, nodes = [], dict[bytes, Node]()
+    for node in _items(services, "services"):
+        offer = _offer(node, directory)
+        if offer.key in nodes:
+            raise _error(node, f"this name and address are already in line {_line(nodes[offer.key])}")
+        nodes[offer.key] = node
+        offers.append(offer)
+    return offers
+
+
+def _offer(node: Node, directory: Path) -> Offer:
+    fields = _fields(node, "an instance", _INSTANCE_FIELDS)
+    for required in ("name", "address"):
+        if required not in fields:
+            raise _error(node, f"this instance has no {required}")
+    name, address = _text(fields["name"], "name"), _text(fields["address"], "address")
+    with _at(fields["name"]):
+        instance_with_port(name, "localhost:1")
+    with _at(fields["address"]):
+        instance = instance_with_port(name, address)
+    readers: dict[str, Callable[[Node, str], object]] = {"tags": _tags, "meta": _texts, "weight": _number}
+    options = {}
+    for field in filter(fields.__contains__, readers):
+        options[field] = readers[field](fields[field], field)
+        with _at(fields[field]):  # one more field each time, so that an error has the line of its field
+            instance = instance_with_port(name, address, **options)
+    return Offer.of(instance, _checks(fields["checks"], directory) if "checks" in fields else ())
+
+
+def _tags(node: Node, what: str) -> list[str]:
+    return [_text(each, "a tag") for each in _items(node, what, MAX_TAGS)]
+
+
+def _checks(node: Node, directory: Path) -> list[Check]:
+    checks: list[Check] = []
+    for item in _items(node, "checks", MAX_CHECKS):
+        check = _check(item, directory)
+        if check.name and any(each.name == check.name for each in checks):
+            raise _error(item, f"this instance already has a check with the name {check.name!r}")
+        checks.append(check)
+    return checks
+
+
+def _check(node: Node, directory: Path) -> Check:
+    if isinstance(node, ScalarNode):  # as after --check
+        with _at(node):
+            return Check(_text(node, "a check"))
+    fields = _fields(node, "a check", _CHECK_FIELDS)
+    if ("url" in fields) == ("command" in fields):
+        raise _error(node, "a check needs either a url or a command")
+    kind = "url" if "url" in fields else "command"
+    target = _text(fields[kind], kind)
+    if (kind == "url") != bool(re.match(r"\w+://", target)):
+        raise _error(fields[kind], "use url for what begins with http(s)://, tcp:// or grpc(s)://, or else command")
+    options: dict[str, Any] = {}
+    for field, argument, read in (
+        ("name", "name", _text),
+        ("interval", "interval_s", _duration_s),
+        ("timeout", "timeout_s", _duration_s),
+        ("failures", "failures", _number),
+        ("headers", "headers", _texts),
+    ):
+        if field in fields:
+            options[argument] = read(fields[field], field)
+    if "insecure" in fields and _boolean(fields["insecure"], "insecure"):
+        if "cacert" in fields:
+            raise _error(fields["insecure"], "a check with a cacert cannot be insecure; remove one of the two")
+        options["verify"] = False
+    if "cacert" in fields:
+        options["verify"] = str(directory / _text(fields["cacert"], "cacert"))
+    with _at(node):
+        return Check(target, **options)
+
+
+def _fields(node: Node, what: str, known: Collection[str]) -> dict[str, Node]:
+    """The fields that have a value. Names that begin with ``x-`` are free, for example to hold anchors."""
+    fields = {}
+    for name, (key, value) in _pairs(node, what).items():
+        if name in known:
+            if value.tag != _NULL:
+                fields[name] = value
+        elif not name.startswith("x-"):
+            raise _error(key, f"{what} has no field {name!r}; {_advice(name, known)}")
+    return fields
+
+
+def _advice(name: str, known: Collection[str]) -> str:
+    if name.lower() in known:
+        return f"did you mean {name.lower()!r}?"
+    hint = _HINTS.get(name.lower().replace("_", ""))
+    likely = get_close_matches(name.lower(), known, 1)
+    return hint or (f"did you mean {likely[0]!r}?" if likely else f"it can have {', '.join(known)}")
+
+
+def _pairs(node: Node, what: str, merged: list[Node] | None = None) -> dict[str, tuple[Node, Node]]:
+    """The key and the value for each name in a mapping, also those that ``<<`` brings in."""
+    if not isinstance(node, MappingNode):
+        raise _error(node, f"{what} must be a mapping, with lines such as NAME: VALUE")
+    merged = [] if merged is None else merged
+    own: dict[str, tuple[Node, Node]] = {}
+    inherited: dict[str, tuple[Node, Node]] = {}
+    for key, value in node.value:
+        if key.tag == _MERGE:
+            for source in value.value if isinstance(value, SequenceNode) else [value]:
+                merged.append(source)
+                if len(merged) > _MAX_DEPTH:
+                    raise _error(key, "there are too many merges with <<, or a mapping is merged into itself")
+                inherited = _pairs(source, what, merged) | inherited
+            continue
+        name = _text(key, "the name of a field")
+        if name in own:
+            first, _ = own[name]
+            raise _error(key, f"{name!r} is already in line {_line(first)}; is a - missing before a new entry?")
+        own[name] = (key, value)
+    return inherited | own
+
+
+def _items(node: Node, what: str, limit: int | None = None) -> list[Node]:
+    if not isinstance(node, SequenceNode):
+        raise _error(node, f"{what} must be a list, as in [a, b], or with a - before each entry")
+    if limit is not None and len(node.value) > limit:
+        raise _error(node, f"an instance can have up to {limit} {what}")
+    return list(node.value)
+
+
+def _texts(node: Node, what: str) -> dict[str, str]:
+    return {name: _text(value, f"{name} in {what}") for name, (_, value) in _pairs(node, what).items()}
+
+
+def _text(node: Node, what: str) -> str:
+    if not isinstance(node, ScalarNode):
+        raise _error(node, f"{what} must be text; put it in quotes if it begins with [ or {{")
+    return str(node.value)
+
+
+def _number(node: Node, what: str) -> int:
+    text = _text(node, what)
+    if not re.fullmatch("[0-9]{1,9}", text):
+        raise _error(node, f"{what} must be a whole number, such as 2")
+    return int(text)
+
+
+def _duration_s(node: Node, what: str) -> float:
+    try:
+        return parse_duration_s(_text(node, what))
+    except ValueError:
+        raise _error(node, f"{what} must be a duration with a unit, such as 5s or 500ms") from None
+
+
+def _boolean(node: Node, what: str) -> bool:
+    text = _text(node, what).lower()
+    if text not in _BOOLEANS:
+        raise _error(node, f"{what} must be true or false")
+    return _BOOLEANS[text]
+
+
+@contextmanager
+def _at(node: Node) -> Iterator[None]:
+    """Give a ValueError the line of this node."""
+    try:
+        yield
+    except ValueError as error:
+        raise _error(node, error) from None
+
+
+def _error(node: Node, cause: object) -> _LineError:
+    return _LineError(_line(node), cause)
+
+
+def _line(node: Node) -> int:
+    return int(node.start_mark.line) + 1
