@@ -3,15 +3,22 @@
 from __future__ import annotations
 
 import itertools
+import json
+import os
+import re
+import selectors
+import signal
 import socket
 import statistics
 import subprocess
 import sys
 import tempfile
+import threading
 import time
 from collections.abc import Iterable
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, suppress
+from functools import partial
 from pathlib import Path
 
 from twisted.names import dns
@@ -21,11 +28,12 @@ from tests.support.clients.v3 import GrpcioClient
 from tests.support.servers.cluster import until
 from tests.support.servers.processes import TLSFiles, TwistedkvProcess, cpu_seconds_of, free_ports
 from twistedkv.client.kv.instances import Instance
-from twistedkv.pb.rpc_pb2 import PutRequest
+from twistedkv.pb.rpc_pb2 import PutRequest, RangeRequest, RangeResponse
 
 SERVICES, EACH = 500, 20
 _QUERIES, _IN_FLIGHT = 50_000, 20
 _IDLE_S = 30
+_IN_FILE = 200  # instances, each of a service of its own
 _TEMPLATE = "{% for all in services().values() %}{% for each in all %}{{ each.address }}\n{% endfor %}{% endfor %}"
 
 
@@ -85,6 +93,43 @@ def idle(pid: int) -> str:
     return f"{100 * (cpu_seconds_of(pid) - cpu_s) / _IDLE_S:.2f} %"
 
 
+def memory(pid: int) -> str:
+    """The most memory that a process has had."""
+    (peak_kib,) = re.findall(r"VmHWM:\s*(\d+)", Path(f"/proc/{pid}/status").read_text())
+    return f"{int(peak_kib) * 1024 / 1e6:.0f} MB"
+
+
+def healthy_servers(stack: ExitStack) -> list[str]:
+    """The URLs of a server for each instance of a file. One thread answers for all of them."""
+    selector = selectors.DefaultSelector()
+    listeners = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(_IN_FILE)]
+    for listener in listeners:
+        selector.register(listener, selectors.EVENT_READ, listener)
+
+    def answer() -> None:
+        while True:
+            for key, _ in selector.select():
+                with suppress(OSError), key.data.accept()[0] as connection:
+                    connection.recv(4096)
+                    connection.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok")
+
+    threading.Thread(target=answer, daemon=True).start()
+    return [f"http://127.0.0.1:{each.getsockname()[1]}/health" for each in listeners]
+
+
+def file_of_services(name: str, checks: list[list[str]]) -> str:
+    """A file for ``service register --file`` with a service for each list of checks. Names begin with ``name``."""
+    services = [{"name": f"{name}-{at}", "address": "10.9.9.9:80", "checks": each} for at, each in enumerate(checks)]
+    return json.dumps({"services": services})
+
+
+def is_file_registered(client: GrpcioClient, name: str) -> bool:
+    """Whether all instances of :func:`file_of_services` have their keys."""
+    request = RangeRequest(key=f"services/{name}-".encode(), range_end=f"services/{name}.".encode(), count_only=True)
+    response = client.call(request).message
+    return isinstance(response, RangeResponse) and response.count == _IN_FILE
+
+
 def row(*cells: object) -> None:
     """Print a row of the table."""
     sys.stdout.write(f"| {' | '.join(map(str, cells))} |\n")
@@ -139,6 +184,17 @@ def main() -> None:
         until("the file has all changes", lambda: last in reloads.read_text().split())
         measured = f"{len(reloads.read_text().split()) - 1}; {time.monotonic() - began_s:.1f} s"
         row("reloads for 1,000 puts at once; time from the last put", measured, 1)
+
+        for name, what, checks in (
+            ("plain", "without checks", [[]] * _IN_FILE),
+            ("checked", "with an HTTP check each second", [[url] for url in healthy_servers(stack)]),
+            ("shared", "whose checks all ask one server", [[f"http://127.0.0.1:{http_port}/health"]] * _IN_FILE),
+        ):
+            (directory / name).write_text(file_of_services(name, checks))
+            pid = tkv("service", "register", f"--file={name}")
+            until("the file is registered", partial(is_file_registered, client, name))
+            row(f"{_IN_FILE} instances from one file {what}: CPU; memory", f"{idle(pid)}; {memory(pid)}", "5 %; 100 MB")
+            os.kill(pid, signal.SIGTERM)
 
 
 if __name__ == "__main__":
