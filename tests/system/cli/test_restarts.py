@@ -115,6 +115,30 @@ class RestartTests(ProgramCase):
         self.tkv("render", str(template), str(output), "--watch")
         self.assertEqual((self.supervisor.recv(100), output.read_text()), (b"READY=1", "1"))
 
+    def test_register(self) -> None:
+        """``register`` is ready when its instance is registered, whatever its program says."""
+        healthy = self.directory / "healthy"
+        program = ("env", "A=1", sys.executable, "-Sc", _PROGRAM, str(self.broken))
+        command = self.tkv("service", "register", "web", "127.0.0.1:1", f"--check=test -e {healthy}", "--", *program)
+        self.expect(command, "1")
+        self.until_said(command, "fails")
+        self.notify(command, "READY=1 STATUS=running")
+        self.assertEqual(self.supervisor.recv(100), b"STATUS=running")
+        healthy.touch()
+        self.assertEqual((self.supervisor.recv(100), self.kv.count("services/")), (b"READY=1", 1))
+
+    def test_register_file(self) -> None:
+        """With a file, ``register`` is ready when all checks have a result, even if some fail."""
+        path = self.directory / "services.yaml"
+        path.write_text(
+            "services:\n"
+            "  - {name: a, address: '127.0.0.1:1'}\n"
+            "  - {name: b, address: '127.0.0.1:1', checks: [{command: 'true', timeout: 1m}]}\n"
+            "  - {name: c, address: '127.0.0.1:1', checks: [{command: 'false'}]}\n"
+        )
+        self.tkv("service", "register", f"--file={path}")
+        self.assertEqual((self.supervisor.recv(100), self.kv.count("services/")), (b"READY=1", 2))
+
     def test_withheld_start(self) -> None:
         """A program's first READY=1 can be withheld, while its other notifications reach the supervisor."""
         self.patch(os, "environ", {"NOTIFY_SOCKET": "@" + os.fsdecode(self.supervisor.getsockname()[1:])})

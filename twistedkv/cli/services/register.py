@@ -17,6 +17,7 @@ from twistedkv.cli.failures import Status, as_command_error
 from twistedkv.cli.options import Duration
 from twistedkv.cli.programs import Program, SignalInbox, find_program, run_until
 from twistedkv.cli.services.following import Wait, log_to_terminal, stop_timeout_option
+from twistedkv.cli.services.readiness import notify_ready, withholding_readiness
 from twistedkv.cli.services.servicefile import ServiceFile, instance_with_port
 from twistedkv.cli.session import connected
 from twistedkv.client.concurrency.checks import Check
@@ -106,7 +107,8 @@ async def _register(
     async with AsyncExitStack() as stack:
         signals = stack.enter_context(SignalInbox(channel.reactor))
         stack.push_async_callback(registrations.__aexit__)  # the reports stay until the program has ended
-        running = Program(channel.reactor, program, {}) if program else None
+        environment = stack.enter_context(withholding_readiness(channel.reactor))
+        running = Program(channel.reactor, program, environment) if program else None
         stopping = Deferred.fromCoroutine(signals.until_stop(running, on_hangup=source.reload if source else None))
         try:
             ended = [running.when_ended()] if running else []
@@ -122,12 +124,17 @@ async def _register(
 
 
 async def _stay(reactor: Reactor, registrations: Registrations, source: ServiceFile | None) -> None:
+    async def report() -> None:
+        await registrations.until_ready(must_pass=source is None)
+        notify_ready()
+        await Deferred()
+
     async def begin() -> None:
         await registrations.begin()
         await Deferred()
 
     following = [Deferred.fromCoroutine(source.follow(reactor, registrations.change))] if source else []
-    await first_of(Deferred.fromCoroutine(begin()), *following)
+    await first_of(Deferred.fromCoroutine(report()), Deferred.fromCoroutine(begin()), *following)
 
 
 def _refuse_instance_flags() -> None:

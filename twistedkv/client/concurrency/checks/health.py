@@ -44,6 +44,7 @@ class Health:
         self._has_logged_failure = False
         self._has_logged_obstacle = False
         self.result = CheckResult(check.name or check.kind, False, "it has not passed yet", datetime.now(UTC))
+        self.has_result = False
 
     async def follow(self, changed: Callable[[], None]) -> None:
         """Keep ``result`` current until this is cancelled.
@@ -120,6 +121,7 @@ class Health:
             )
 
     def _set(self, is_passing: bool, output: str) -> None:
+        self.has_result = True
         if is_passing != self.result.is_passing:
             self.result = CheckResult(self.result.name, is_passing, output, datetime.now(UTC))
         elif output != self.result.output:

@@ -54,6 +54,7 @@ class _Registrar(PersistentTask):
         self._watched: object = None  # what the watches were chosen for
         self._is_woken = False
         self._sleeping = DeferredGroup[None]()
+        self._flushes = DeferredGroup[None]()
         self._alarm: IDelayedCall | None = None
 
     async def check_permission(self) -> None:
@@ -102,6 +103,7 @@ class _Registrar(PersistentTask):
             finally:
                 self._follow_keys()
             self._succeeded()
+            self._flushes.fire(None)
             await self._until_due()
 
     async def _until_due(self) -> None:
@@ -292,6 +294,18 @@ class Registrations(_Registrar):
             if claim in self._draining:
                 self._draining.pop(claim).cancel()
             claim.change(offer)
+
+    async def until_ready(self, *, must_pass: bool) -> None:
+        """Wait until the cluster has a result of each check. Call this before :meth:`begin`.
+
+        Args:
+            must_pass: only a passing result counts. An instance in maintenance can be ready, too.
+        """
+        while True:
+            await self._flushes.add()
+            verdicts = [each.verdict for each in self._writer.claims.values()]
+            if all(each.is_passing if must_pass else each.has_results for each in verdicts):
+                return
 
     async def leave(self) -> None:
         """Take all instances out, and leave their reports until the end of the block.

@@ -73,6 +73,11 @@ class Verdict:
         """Whether all checks pass."""
         return all(each.is_passing for each in self.results)
 
+    @property
+    def has_results(self) -> bool:
+        """Whether each check has run at least once."""
+        return all(each.health.has_result for each in self._running)
+
     def run(self, checks: Sequence[Check], is_trusted: bool) -> None:
         """Run these checks from now on. Those that are already running go on undisturbed.
 
