@@ -58,6 +58,11 @@ class PageTests(DocumentationCase):
         """A member in the foreground, and one in the background."""
         self.run_page(PAGES["configuration.md"])
 
+    def test_settings(self) -> None:
+        """A program gets a key as a variable."""
+        self.run_block(Block("", "sh", "twistedkv --data-dir=data\n"))
+        self.run_page(PAGES["settings.md"])
+
     def test_replicas(self) -> None:
         """Two replicas share a port, and serve writes and reads there."""
         self.run_page(PAGES["replicas.md"].replace("tkv member invite", "tkv member invite --local"))

@@ -90,15 +90,9 @@ class Check:
         name = str(getattr(self.target, "__name__", ""))
         return name if name.isidentifier() else "function"
 
-    def probe(self) -> NetworkProbe | CommandProbe | Callable[[], object]:
-        """A new probe, or the function."""
-        if self._url is not None:
-            return _PROBES[self._url.kind](self._url)
-        return CommandProbe(self.target) if isinstance(self.target, str) else self.target
-
     def run(self) -> object:
         """Check once, and return False or raise an error if that fails. Blocks."""
-        probe = self.probe()
+        probe = new_probe(self)
         if isinstance(probe, NetworkProbe):
             run_blocking(probe.steps(look_up(probe.target.host)), self.timeout_s)
         elif isinstance(probe, CommandProbe):
@@ -109,3 +103,10 @@ class Check:
         else:
             return probe()
         return True
+
+
+def new_probe(check: Check) -> NetworkProbe | CommandProbe | Callable[[], object]:
+    """A new probe for a check, or its function."""
+    if check._url is not None:
+        return _PROBES[check._url.kind](check._url)
+    return CommandProbe(check.target) if isinstance(check.target, str) else check.target

@@ -13,7 +13,7 @@ from weakref import WeakValueDictionary
 from twisted.internet.defer import Deferred, DeferredSemaphore
 
 from twistedkv.client.awaitable import call_async
-from twistedkv.client.concurrency.checks.check import Check
+from twistedkv.client.concurrency.checks.check import Check, new_probe
 from twistedkv.client.concurrency.checks.command import CommandProbe
 from twistedkv.client.concurrency.checks.names import HostName
 from twistedkv.client.concurrency.checks.network import NetworkProbe
@@ -65,7 +65,7 @@ class Shared:
 
     def runner(self, check: Check, in_task: bool) -> Runner:
         """A new runner. ``in_task``: an ``async`` function is written for asyncio."""
-        probe = check.probe()
+        probe = new_probe(check)
         if isinstance(probe, CommandProbe):
             lanes = self._lanes.setdefault("commands", _Lanes(self.reactor, MAX_COMMANDS, _NEW_COMMAND_S))
             return _CommandRunner(self.reactor, probe, check.timeout_s, lanes)
