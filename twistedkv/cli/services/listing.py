@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from datetime import UTC, datetime
 from typing import Final
 
@@ -10,13 +11,15 @@ import click
 
 from twistedkv.admin.ages import age_text
 from twistedkv.cli.command import Command, settings
+from twistedkv.cli.failures import CommandError
 from twistedkv.cli.services.following import log_to_terminal, say
 from twistedkv.cli.services.web import described_status
 from twistedkv.cli.session import connected
 from twistedkv.cli.terminal import printable, show_table
-from twistedkv.client.kv.instances import is_service_name
+from twistedkv.client.kv.instances import SERVICES, is_service_name
 from twistedkv.client.kv.statuses import STATUSES, State, Status, read_entries, statuses_of
 from twistedkv.client.transport.channel import Channel
+from twistedkv.errors import PermissionDeniedError
 
 _ANY: Final = "any"
 _DETAILS_LENGTH: Final = 100  # characters in a table; JSON has all
@@ -27,6 +30,16 @@ def service_name(_: click.Context, __: click.Parameter, text: str) -> str:
     if text and not is_service_name(text.lower()):
         raise click.BadParameter(f"no service can have the name {text!r}")
     return text.lower()
+
+
+@contextmanager
+def reading_instances(name: str = "") -> Iterator[None]:
+    """If the block may not read the instances of a service, or of all services, say what to grant."""
+    try:
+        yield
+    except PermissionDeniedError as error:
+        prefix = f"{SERVICES.decode()}{name and name + '/'}"
+        raise CommandError(str(error), hint=f"grant this user the permission read for the prefix {prefix}") from error
 
 
 @click.command("list", cls=Command, example="service list web")
@@ -46,14 +59,19 @@ async def list_instances(channel: Channel, name: str, tags: Sequence[str], state
         say(f"sick instances are missing, because you may not read the prefix {STATUSES.decode()}{name and name + '/'}")
 
     wanted_tags = set(filter(None, tags))
-    everything = statuses_of(await read_entries(channel, name, on_denied))
+    with reading_instances(name):
+        everything = statuses_of(await read_entries(channel, name, on_denied))
     tagged = [each for each in everything if wanted_tags.issubset(each.instance.tags)]
     # Scripts take the addresses in the JSON for instances that they can use.
     wanted = state or (State.PASSING if settings().write_out == "json" else _ANY)
     shown = [each for each in tagged if wanted in (_ANY, each.state)]
     _show(shown)
-    if not tagged:
-        say("no such instance is registered; see `tkv service register --help`")
+    if not everything and name:
+        say(f"the service {name} has no instances; `tkv service list` shows the services")
+    elif not everything:
+        say("no instance is registered; see `tkv service register --help`")
+    elif not tagged:
+        say(f"no instance is tagged {' and '.join(sorted(wanted_tags))}; upper and lower case differ")
     elif state is None and len(shown) < len(tagged):
         say(f"{len(tagged) - len(shown)} of {len(tagged)} instances are not passing; --state=any includes them")
 

@@ -14,7 +14,7 @@ from twistedkv.cli.failures import CommandError, as_command_error
 from twistedkv.cli.failures import Status as ExitStatus
 from twistedkv.cli.output import show
 from twistedkv.cli.services.following import say
-from twistedkv.cli.services.listing import service_name
+from twistedkv.cli.services.listing import reading_instances, service_name
 from twistedkv.cli.services.web import described_status
 from twistedkv.cli.session import connected
 from twistedkv.cli.terminal import printable
@@ -93,7 +93,8 @@ async def _read(channel: Channel, name: str) -> Entries:
     def refuse() -> NoReturn:
         raise CommandError(f"maintenance needs the permission readwrite for the prefix {STATUSES.decode()}{name}/")
 
-    return await read_entries(channel, name, refuse)
+    with reading_instances(name):
+        return await read_entries(channel, name, refuse)
 
 
 async def _chosen(channel: Channel, name: str, addresses: Sequence[str]) -> list[Status]:

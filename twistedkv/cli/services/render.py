@@ -88,6 +88,8 @@ async def render_command(
         raise CommandError(f"{output} looks like a template, which is the first argument", Status.BAD_ARGUMENTS)
     if path == template.resolve() or (os.path.lexists(path) and not path.is_file()):
         raise CommandError(f"{output} cannot be replaced; name another file, or -", Status.BAD_ARGUMENTS)
+    if not os.path.isdir(path.parent):
+        raise CommandError(f"cannot find the directory {path.parent}; create it first", Status.IO)
     if not (os.access(path.parent, os.W_OK) or os.access(path, os.W_OK)):
         raise CommandError(f"cannot write in the directory {path.parent}", Status.IO)
     if program:

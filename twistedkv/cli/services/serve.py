@@ -17,6 +17,7 @@ from twistedkv.cli.failures import CommandError, Status
 from twistedkv.cli.programs import SignalInbox, run_until
 from twistedkv.cli.services.consul.resource import datacenter_option
 from twistedkv.cli.services.following import log_to_terminal, say
+from twistedkv.cli.services.listing import reading_instances
 from twistedkv.cli.services.readiness import notify_ready
 from twistedkv.cli.services.serving.connections import LimitedFactory, reserve_descriptors
 from twistedkv.cli.services.web import CatalogSite
@@ -94,4 +95,5 @@ async def serve(
                 notify_ready()
                 await Deferred()
 
-        await run_until(Deferred.fromCoroutine(follow()), Deferred.fromCoroutine(signals.until_stop(None)))
+        with reading_instances():
+            await run_until(Deferred.fromCoroutine(follow()), Deferred.fromCoroutine(signals.until_stop(None)))

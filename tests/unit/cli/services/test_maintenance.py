@@ -9,6 +9,7 @@ from twistedkv.cli.failures import CommandError
 from twistedkv.cli.services import listing
 from twistedkv.client import Client, Instance
 from twistedkv.client.kv.statuses import CheckResult, Report, report_key
+from twistedkv.errors import PermissionDeniedError
 
 WELL, OTHER = Instance("web", "10.0.0.5:80", ["v2"], weight=3), Instance("web", "10.0.0.5:81")
 SICK = Instance("web", "10.0.0.6:80", meta={"zone": "a"})
@@ -34,6 +35,17 @@ class MaintenanceTests(MemoryCommandCase):
         self.assertEqual(self.states("--state=any"), ["passing", "passing", "failing"])
         self.assertEqual(self.states("--state=failing"), ["failing"])
         self.assertEqual(self.states("--tag=v2", "--tag=v1"), [])
+
+    def test_nothing_listed(self) -> None:
+        """The message names the service or the tag that nothing has."""
+        self.assertIn("wbe", self.run_command("service", "list", "wbe").stderr)
+        self.assertIn("V2", self.run_command("service", "list", "web", "--tag=V2").stderr)
+
+    def test_denied(self) -> None:
+        """The hint names the prefix to grant."""
+        with self.assertRaises(CommandError) as caught, listing.reading_instances("web"):
+            raise PermissionDeniedError
+        self.assertIn("services/web/", caught.exception.hint)
 
     def test_disable_and_enable(self) -> None:
         """A host means all its instances. Disabling again keeps the reason. Foreign keys stay, which is said."""
