@@ -31,6 +31,7 @@ Write = TypeVar("Write", PutRequest, DeleteRangeRequest)
 
 # After these errors a write may still be carried out. Revoking its lease would then delete the key.
 _UNDECIDED: Final = (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED, Code.CANCELLED, Code.UNKNOWN, Code.INTERNAL)
+_PREVIOUS: Final = "prev_kv"  # one name for all keys, because a program may write each key only once
 
 
 def checked_ttl(ttl_s: int | timedelta) -> int:
@@ -94,9 +95,12 @@ async def _grant(channel: Channel, key: bytes, ttl_s: int) -> int:
 
 async def _write_with_previous(channel: Channel, method: Method[Write, R], request: Write) -> R:
     """Make a write, and ask for the key's previous state, unless the user may only write."""
-    if not request.prev_kv:
-        request.prev_kv = True
-        with suppress(PermissionDeniedError):
-            return await channel.unary(method, request)
-        request.prev_kv = False
-    return await channel.unary(method, request)
+    if request.prev_kv or _PREVIOUS in channel.refusals:
+        return await channel.unary(method, request)
+    request.prev_kv = True
+    with suppress(PermissionDeniedError):
+        return await channel.unary(method, request)
+    request.prev_kv = False
+    response = await channel.unary(method, request)
+    channel.refusals.add(_PREVIOUS)  # only now, because a key that may not even be written says nothing about others
+    return response

@@ -244,10 +244,13 @@ async def read_entries(
     folder = service.encode() + b"/" if service else b""
     listed = RangeReader(channel, SERVICES + folder)
     pairs = await _pairs_of(listed)
-    try:
-        pairs += await _pairs_of(RangeReader(channel, STATUSES + folder, listed.revision))
-    except PermissionDeniedError:
-        on_denied()
+    reported = STATUSES + folder
+    if reported not in channel.refusals:
+        try:
+            return entries_in(pairs + await _pairs_of(RangeReader(channel, reported, listed.revision)))
+        except PermissionDeniedError:
+            channel.refusals.add(reported)
+    on_denied()
     return entries_in(pairs)
 
 

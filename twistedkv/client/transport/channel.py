@@ -17,6 +17,7 @@ from twistedkv.client.methods import API_VERSION
 from twistedkv.client.transport.clock import steady
 from twistedkv.client.transport.connection import GrpcClient, SecuringContext, connect
 from twistedkv.client.transport.endpoints import CertificateRevokedError, ConnectError, Endpoint, SettingNames
+from twistedkv.client.transport.refusals import Refusals
 from twistedkv.client.transport.renewal import Renewal
 from twistedkv.client.transport.retry import SERVER_FAILED, WRONG_SERVER, has_done_nothing
 from twistedkv.client.transport.stream import StreamingCall
@@ -119,6 +120,7 @@ class Channel:
         self._verify = verify
         self._find_certificates = find_certificates
         self.write_batch = WriteBatch(reactor)
+        self.refusals = Refusals(reactor)
         self._login = (user, password) if user else None
         self._token = token or None  # None: to be asked for; "": authentication is disabled
         self._links = [_ServerLink(self, endpoint) for endpoint in endpoints]
