@@ -38,7 +38,8 @@ class ServicesPageCase(DocumentationCase):
 
     def setUp(self) -> None:
         super().setUp()
-        self.ports = dict(zip(_PORTS, free_ports(len(_PORTS)), strict=True))
+        ports = sorted(free_ports(len(_PORTS)), key=str)  # the page sorts lines that contain them
+        self.ports = dict(zip(_PORTS, ports, strict=True))
         require("prometheus", package="prometheus")
         require("dig", package="bind9-dnsutils")
         nginx = shutil.which("nginx", path="/usr/sbin") or require("nginx", package="nginx-light")
@@ -58,7 +59,8 @@ class ServicesPageCase(DocumentationCase):
 
     def follow_page(self) -> None:
         """Run all blocks. Most servers do not say when they are ready, so this asks them."""
-        page = [each for each in blocks((ROOT / "docs/services.md").read_text()) if each.is_commands]
+        text = (ROOT / "docs/services.md").read_text()
+        page = [each for each in blocks(text) if each.is_commands and not each.excluded]
         member, first, second, third, nginx, render, serve, prometheus, *others = page
         self.run_block(replace(member, code=member.code.partition("twistedkv")[0]) if self.server else member)
         self._scripts = {8081: first.script, 8082: second.script, 8083: third.script}

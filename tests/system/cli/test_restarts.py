@@ -127,6 +127,12 @@ class RestartTests(ProgramCase):
         healthy.touch()
         self.assertEqual((self.supervisor.recv(100), self.kv.count("services/")), (b"READY=1", 1))
 
+    def test_watchdog(self) -> None:
+        """systemd's watchdog for tkv is that of its program."""
+        patch = "os.environ |= {'WATCHDOG_PID': str(os.getpid()), 'WATCHDOG_USEC': '5'}"
+        program = ("sh", "-c", 'echo "${WATCHDOG_PID-none} $WATCHDOG_USEC"')
+        self.expect(self.tkv("service", "register", "web", "127.0.0.1:1", "--", *program, patch=patch), "none 5")
+
     def test_register_file(self) -> None:
         """With a file, ``register`` is ready when all checks have a result, even if some fail."""
         path = self.directory / "services.yaml"

@@ -60,6 +60,14 @@ def find_program(name: str) -> str:
     return path
 
 
+def _inherited_variables() -> dict[str, str]:
+    """If WATCHDOG_PID names tkv, the program takes systemd's watchdog for another's; see sd_watchdog_enabled(3)."""
+    variables = dict(os.environ)
+    if variables.get("WATCHDOG_PID") == str(os.getpid()):
+        del variables["WATCHDOG_PID"]
+    return variables
+
+
 @dataclass(slots=True)
 class _Stop:
     """The progress of a stop.
@@ -122,7 +130,7 @@ class Program:
         self._has_group = foreground is None
         self._was_in_foreground = foreground == os.getpgrp()
         self._companions = Companions(self._has_group, abandoned_s)
-        self._process = self._start(path, arguments, {**os.environ, **environment})
+        self._process = self._start(path, arguments, {**_inherited_variables(), **environment})
         self._family = Family(child_process(self._process.pid), self._has_group, AWAITED.includes)
         self._companions.guard(self._family.main)
         Thread(target=self._wait_for_main, name="program", daemon=True).start()

@@ -19,7 +19,7 @@ from twistedkv.client.kv.rangereader import RangeReader
 from twistedkv.client.kv.watcher import Watcher
 from twistedkv.client.transport.channel import Channel
 from twistedkv.config.redaction import without_secrets
-from twistedkv.errors import KVError
+from twistedkv.errors import KVError, PermissionDeniedError
 from twistedkv.pb.keys import prefix_range
 from twistedkv.pb.rpc_pb2 import WatchCreateRequest
 from twistedkv.waiting.deferreds import first_of
@@ -100,6 +100,14 @@ class _Keys(NamedTuple):
     ending: bytes = b""
 
 
+class _UnreadableError(PermissionDeniedError):
+    """Names the keys, because a template may read many."""
+
+    def __init__(self, keys: _Keys) -> None:
+        what = f"the {'prefix' if keys.is_prefix else 'key'} {printable(keys.name)}"
+        self.text = f"{PermissionDeniedError.text} to read {what}"  # type: ignore[misc]
+
+
 class Reading:
     """Keys as of one revision, which is that of the first read."""
 
@@ -151,7 +159,10 @@ class Reading:
 
     async def _fetch(self, keys: _Keys) -> dict[bytes, bytes]:
         reader = RangeReader(self._channel, keys.name, self._revision, is_prefix=keys.is_prefix)
-        pairs = [pair async for page in reader.pages() for pair in page if pair.key.endswith(keys.ending)]
+        try:
+            pairs = [pair async for page in reader.pages() for pair in page if pair.key.endswith(keys.ending)]
+        except PermissionDeniedError:
+            raise _UnreadableError(keys) from None
         found = {pair.key: pair.value for pair in pairs}
         self._read[keys], self._revision = found, reader.revision
         return found

@@ -128,7 +128,9 @@ class Contender:
 
     def _log_failed_leave(self, failure: Failure) -> None:
         _log.warn(
-            "cannot delete {key!r}, it remains until its lease expires: {error}", key=self.key, error=failure.value
+            "cannot delete {key!r}, it remains until its lease expires: {error}",
+            key=self.key.decode(errors="replace"),
+            error=failure.value,
         )
 
     async def _oldest(self) -> RangeResponse:

@@ -20,6 +20,7 @@ from twistedkv.client.concurrency.checks import in_thread
 from twistedkv.client.discovery.contact import GRACE_S
 from twistedkv.client.kv.instances import SERVICES
 from twistedkv.client.kv.statuses import maintenance_key
+from twistedkv.errors import PermissionDeniedError
 from twistedkv.pb.auth_pb2 import Permission
 from twistedkv.pb.methods import RANGE
 from twistedkv.protocols.rpc import Call, ServerMethod
@@ -116,6 +117,10 @@ class RerenderTests(ReaderCase):
         self.advance(0.1)
         self.assertEqual((self.successResultOf(once), len(self.said)), (b"1 2 3[]", 1))
         self.assertIn("service-status/web/, service-status/db/", self.said[0])
+
+        forbidden = self.begin(rerender.render_once(self.channel(), self.template('{{ key("db/url") }}')))
+        self.advance(0.1)
+        self.assertIn("db/url", self.failureResultOf(forbidden, PermissionDeniedError).getErrorMessage())
 
     def test_reports(self) -> None:
         """New outputs of checks cause no attempt and delay no new instance. The end of a maintenance counts."""

@@ -59,6 +59,11 @@ class TemplateTests(_Case):
         self.assertEqual(json.loads(self.render(source)), [1, 7, {"a": "1", "b": "2"}, [2, 1], 2, 2, []])
         self.assertEqual(set(self.skipped), {b"services/web/3"})
 
+    def test_unknown_field(self) -> None:
+        """The error for a field of consul-template names those that exist."""
+        error = self.assertRaises(CommandError, self.render, "{{ service('web')[0].Address }}")
+        self.assertRegex(str(error), "Address.*address, host")
+
     def test_nothing(self) -> None:
         """A condition without ``else`` may give nothing."""
         self.assertEqual(self.render("a{{ 1 if key('s/a') == '2' }}b"), "ab")

@@ -11,7 +11,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from jinja2 import BaseLoader, Environment, StrictUndefined, TemplateNotFound, TemplateSyntaxError
+from jinja2 import BaseLoader, Environment, StrictUndefined, TemplateNotFound, TemplateSyntaxError, UndefinedError
 from jinja2.sandbox import SandboxedEnvironment
 from twisted.internet.task import deferLater
 
@@ -20,10 +20,12 @@ from twistedkv.cli.services.templates.filters import FILTERS, encoded, written
 from twistedkv.cli.services.templates.functions import Functions
 from twistedkv.cli.services.templates.lines import END_LINE, end_line, with_whole_lines
 from twistedkv.cli.terminal import printable
+from twistedkv.client.kv.instances import Instance
 from twistedkv.errors import KVError
 from twistedkv.reactor import Reactor
 
 _EDIT_CHECK_S: Final = 1.0  # how often the files are checked for changes
+_INSTANCE: Final = f"'{Instance.__module__}.{Instance.__name__} object'"  # as Jinja2 names the type
 _MIN_SECRET_LENGTH: Final = 4  # a shorter value would be found in any message
 _FUNCTIONS: Final = ("key", "keys", "service", "services", "env")
 
@@ -163,6 +165,8 @@ def _reason(error: Exception, own_words: str, values: Iterable[str]) -> str:
     for value in sorted(values, key=len, reverse=True):
         if len(value) >= _MIN_SECRET_LENGTH and value not in own_words:
             message = message.replace(value, "***").replace(printable(value.encode()), "***")
+    if isinstance(error, UndefinedError) and _INSTANCE in message:
+        message = message.replace(_INSTANCE, "an instance") + "; it has address, host, port, tags, meta and weight"
     if isinstance(error, CommandError | TemplateNotFound):
         return message
 

@@ -81,7 +81,9 @@ class Watches:
             await deferLater(self._channel.reactor, pause_s)
 
     async def _watch(self, span: Span) -> None:
-        with Watcher(self._channel, WatchCreateRequest(key=span.start, range_end=span.end)) as watcher:
+        request = WatchCreateRequest(key=span.start, range_end=span.end)
+        is_quiet = span != next(iter(self._keys), span)  # one watch is enough to log an outage
+        with Watcher(self._channel, request, is_quiet=is_quiet) as watcher:
             async for response in watcher:
                 if response.canceled:
                     raise cancel_error(response)
