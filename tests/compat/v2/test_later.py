@@ -46,7 +46,8 @@ class LaterMembersTests(CommandCase):
         new = cluster.add_when_allowed(Etcd37Process)
         new.spawn()
         until("doctor names the member that waits", lambda: "runs etcd 3.7" in self.doctor())
-        self.assertEqual(self.ask_v2(ours[1], "PUT"), 200)
+        # A follower refuses for a moment during an election, or until it knows the version of the leader.
+        until("the v2 API is still on", lambda: self.ask_v2(ours[1], "PUT") == 200)
         self.tkv("v2", "export", "--yes")
         self.tkv("v2", "delete", "--yes")
         new.wait_until_ready()
