@@ -2,6 +2,7 @@
 import { render } from "preact";
 import { useEffect, useLayoutEffect, useState } from "preact/hooks";
 import { HealthBadge } from "./cluster/health.js";
+import { JobNotices, showMadeChanges } from "./plans/undo.js";
 import { ask } from "./server/api.js";
 import { messageOf, NO_RESPONSE } from "./server/request.js";
 import { setSession } from "./server/session.js";
@@ -110,6 +111,7 @@ function App({ session }) {
       ${session.isReadOnly && html`<span class="badge">read-only</span>`}
       <${HealthBadge} />
       ${session.hasPassword && headerButton("leave", `Sign out ${session.user}`, signOut, session.user)}
+      ${!session.isReadOnly && headerButton("undo", "Your changes", showMadeChanges)}
       ${headerButton("moon", "Switch between light and dark", switchTheme)}
       ${headerButton("help", "Keyboard shortcuts", showHelp)}
     </header>
@@ -117,7 +119,10 @@ function App({ session }) {
       <h1 class="visually-hidden">${view.title}</h1>
       ${loaded?.name === name && html`<${loaded.View} path=${path} />`}
     </main>
-    <div id="notices" role="status"></div>
+    <div id="notices" role="status" aria-atomic="false">
+      <div id="brief-notices"></div>
+      ${!session.isReadOnly && html`<${JobNotices} />`}
+    </div>
   `;
 }
 

@@ -22,6 +22,7 @@ declare namespace server {
     login: [{ user?: string; password?: string }, Empty];
     "login-method": [Empty, { method: LoginMethod }];
     logout: [Empty, Empty];
+    "made-changes": [Empty, Made[]];
     "move-leader": [{ id: string }, null];
     "promote-member": [{ id: string }, null];
     queues: [{ names: string[] }, Queue[]];
@@ -31,7 +32,7 @@ declare namespace server {
     "service-changes": [{ after: string }, Latest<ServiceChange>];
     services: [Empty, Services];
     session: [Empty, Session];
-    stop: [{ job: number }, null];
+    stop: [{ job: string }, null];
     timeline: [{ prefix: string }, { oldest: number; newest: number; hasTimes: boolean }];
     times: [{ revisions: string[] }, Record<string, number>];
     users: [Empty, Users];
@@ -40,25 +41,26 @@ declare namespace server {
 
   /** The parameters of each stream, and one of its lines. */
   interface Streams {
+    apply: [{ plan: string }, Made];
+    "bring-back": [{ prefix: string; revision: string; names?: string[] } & Planning, Line];
     changes: [{ after?: string; earlier?: number }, Batch | { problem: string }];
     cluster: [Empty, Partial<Cluster> & { health: Health; samples: Sample[]; isComplete: boolean }];
-    copy: [{ from: string; to: string; isLevel: boolean; moves: boolean }, Progress];
+    copy: [{ from: string; to: string; isLevel: boolean; moves: boolean } & Planning, Line];
     defragment: [{ ids: string[] }, { id: string; size: number; newSize?: number }];
-    "delete-level": [{ prefix: string }, Progress];
+    "delete-level": [{ prefix: string } & Planning, Line];
+    edit: [{ edits: Edit[] } & Planning, Line];
     export: [
       { prefix: string; revision: string; isYaml: boolean; isPreview?: boolean },
       Progress & { text: string; names: string[] },
     ];
-    import: [
-      { name: string; content: string; from: string; to: string; nested: string; seen?: string; isPreview?: boolean },
-      Progress | Plan,
-    ];
-    restore: [Sides & { names?: string[]; filter?: string; seen?: string; isPreview?: boolean }, Progress | Plan];
+    import: [{ name: string; content: string; from: string; to: string; nested: string } & Planning, Line];
+    job: [{ job: string }, Made];
+    restore: [Sides & { names?: string[]; filter?: string } & Planning, Line];
     table: [
       Partial<Sides> & { prefix: string; filter: string; order: Order; isDescending: boolean; limit: number },
       Progress | Table,
     ];
-    undo: [{ steps: Step[] }, { done: number; kept: number; skipped: number }];
+    undo: [{ job: string } & Planning, Line];
     history: [{ key: string }, Revision[] | { compacted: string }];
     search: [{ words: string; after: string }, { entries: Entry[]; last: string; left: number; more?: boolean }];
     sizes: [{ prefixes: string[] }, Size & { name: string }];
@@ -79,7 +81,7 @@ declare namespace server {
   type Entry = { name: string; isLevel?: boolean; lease?: string; piece?: string[] };
   type Level = { entries: Entry[]; more: boolean; revision?: string; isRestricted?: boolean };
   type Size = { count: number; bytes: number; isExact: boolean };
-  type Progress = { done: number; of: number; step?: Step | null; isReading?: boolean };
+  type Progress = { done: number; of: number; isReading?: boolean };
   type Preview = { revision: string; bytes: number; preview: string };
   type Revision = Preview & { time: number; change: string };
   type Change = Preview & { name: string; isDeleted: boolean; isNew: boolean; lease: string };
@@ -91,9 +93,51 @@ declare namespace server {
   type Cell = { start: string; bytes: number; revision: string; lease: string };
   type Row = { name: string; left: Cell | null; right: Cell | null; differs?: boolean };
   type Table = { rows: Row[]; count: number; differing: number; times: Record<string, number> };
-  type Step = { revision: string } & ({ keys: string[]; isMove?: boolean } | { first: string; end: string });
-  type Counts = Record<"created" | "changed" | "deleted" | "skipped" | "transactions", number>;
-  type Plan = Counts & { changes: Row[]; same?: number; seen?: string };
+
+  // Plans, and the jobs that apply them. With `isPreview` a stream ends with its plan; without, it goes on as "apply".
+  type Planning = { isPreview?: boolean; liveLeases?: boolean; endedLeases?: boolean };
+  type Line = Progress | Plan | Made;
+  type Edit = { name: string; value: string | null; seen?: string; lease?: string };
+  /** Every second piece is highlighted. */
+  type DiffLine = { mark: "same" | "removed" | "added" | "note"; pieces: string[] };
+  type PlannedChange = {
+    name: string;
+    action: "created" | "changed" | "deleted";
+    lines: DiffLine[];
+    isSecret: boolean;
+    lease: "" | "keeps" | "gets" | "had" | "loses";
+    warning: string;
+  };
+  type Reason = "live-lease" | "had-lease" | "exists" | "changed-since" | "forbidden" | "too-large";
+  type Omitted = { reason: Reason; count: number; names: string[] };
+  type Kind = "revert" | "copy" | "rename" | "delete" | "import" | "save" | "bring-back";
+  /** `undone` is 0 for a change, 1 for its undo, 2 for the redo, and so on. `place` is the only key, or a folder. */
+  type Subject = { kind: Kind; undone: number; place: string };
+  type Plan = Subject & {
+    plan: string;
+    changes: PlannedChange[];
+    created: number;
+    changed: number;
+    deleted: number;
+    same: number;
+    omitted: Omitted[];
+    warnings: { name: string; text: string }[];
+    warningCount: number;
+    transactions: number;
+  };
+  /** `problem` is empty if the user has stopped the job. */
+  type Made = Subject & {
+    job: string;
+    state: "running" | "done" | "stopped";
+    problem: string;
+    done: number;
+    of: number;
+    omitted: Omitted[];
+    revision: string;
+    ageS: number;
+    undoes: string;
+    isUndone: boolean;
+  };
 
   // The first page, and services. A time is 0 if it is not known.
   type Latest<T> = { revision: string; changes: T[] };

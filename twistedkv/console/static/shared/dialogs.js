@@ -100,7 +100,7 @@ export function notify(text) {
   const notice = document.createElement("p");
   notice.className = "notice";
   notice.textContent = text;
-  document.getElementById("notices")?.prepend(notice);
+  document.getElementById("brief-notices")?.prepend(notice);
   setTimeout(() => notice.remove(), 6000);
 }
 

@@ -1,0 +1,85 @@
+// What the page calls a change of keys, before and after it is made.
+import { keyLabel } from "../shared/bytes.js";
+import { countLabel, durationLabel, numberLabel } from "../shared/labels.js";
+
+/** @type {Record<server.Kind, {verb: string, running: string, done: string, noun: string}>} */
+export const KINDS = {
+  revert: { verb: "Revert", running: "Reverting", done: "Reverted", noun: "revert" },
+  copy: { verb: "Copy", running: "Copying", done: "Copied", noun: "copy" },
+  rename: { verb: "Rename", running: "Renaming", done: "Renamed", noun: "renaming" },
+  delete: { verb: "Delete", running: "Deleting", done: "Deleted", noun: "deletion" },
+  import: { verb: "Import", running: "Importing", done: "Imported", noun: "import" },
+  save: { verb: "Save", running: "Saving", done: "Saved", noun: "edit" },
+  "bring-back": { verb: "Bring back", running: "Bringing back", done: "Brought back", noun: "recovery" },
+};
+const UNDO = { verb: "Undo", running: "Undoing", done: "Undid" };
+const REDO = { verb: "Redo", running: "Redoing", done: "Redid" };
+
+/** Why keys are left out; each text follows their number. @type {Record<server.Reason, string>} */
+export const REASONS = {
+  "live-lease": "with a live lease, which a running program may hold",
+  "had-lease": "whose lease has ended or belongs to another key",
+  exists: "whose name is already taken",
+  "changed-since": "that somebody has changed since",
+  forbidden: "that your user may not change",
+  "too-large": "whose value is larger than the cluster allows",
+};
+
+/** Whether a change takes another one back. A redo does not. @param {server.Subject} subject */
+export const isUndo = ({ undone }) => undone % 2 === 1;
+
+/** @param {server.Subject} subject */
+const wordsOf = (subject) => (subject.undone ? (isUndo(subject) ? UNDO : REDO) : KINDS[subject.kind]);
+
+/** The server counts both names of a key that is renamed. @param {server.Subject} subject @param {number} changes */
+const keysOf = ({ kind }, changes) => (kind === "rename" ? Math.ceil(changes / 2) : changes);
+
+/** The number of keys that a plan creates, changes or deletes. @param {server.Plan} plan */
+export const changesOf = (plan) => plan.created + plan.changed + plan.deleted;
+
+/** The button that applies a plan, such as "Delete 302 keys". @param {server.Plan} plan */
+export function actionLabel(plan) {
+  const keys = countLabel(keysOf(plan, changesOf(plan)), "key");
+  return `${wordsOf(plan).verb} ${plan.undone ? "for " : ""}${keys}`;
+}
+
+/** "Undo" or "Redo", whichever takes a change back. @param {server.Made} made */
+export const reversalOf = (made) => (isUndo(made) ? REDO : UNDO).verb;
+
+/** Such as "prod/db" or "302 keys in prod/". @param {server.Made} made */
+function keysLabel(made) {
+  const place = keyLabel(made.place);
+  if (made.of === 1) return place;
+  const all = countLabel(keysOf(made, made.of), "key");
+  const keys = made.done < made.of ? `${numberLabel(keysOf(made, made.done))} of ${all}` : all;
+  return place ? `${keys} ${made.kind === "rename" ? "in" : "under"} ${place}` : keys;
+}
+
+/** Such as "the deletion of 302 keys under prod/". @param {server.Made} made */
+export const changeLabel = (made) => `the ${KINDS[made.kind].noun} of ${keysLabel(made)}`;
+
+/** What a job is doing, or has done, and where. @param {server.Made} made */
+export function madeLabel(made) {
+  const words = wordsOf(made);
+  const what = (/** @type {server.Made} */ each) => (made.undone ? changeLabel(each) : keysLabel(each));
+  if (made.state === "running") return `${words.running} ${what({ ...made, done: made.of })}…`;
+  if (made.state === "done") return `${words.done} ${what(made)}.`;
+  return made.done ? `Stopped. ${words.done} ${what(made)}.` : "Stopped.";
+}
+
+/** Such as "50 of 300". @param {server.Made} made */
+export const progressLabel = (made) =>
+  `${numberLabel(keysOf(made, made.done))} of ${numberLabel(keysOf(made, made.of))}`;
+
+/** @param {server.Omitted} omitted */
+export const omittedLabel = ({ count, reason }) => `${countLabel(count, "key")} ${REASONS[reason]}`;
+
+/** The server measures the age, so the browser's clock does not matter. @param {server.Made} made */
+export const ageLabel = ({ ageS }) => `${durationLabel(Math.max(1, Math.round(ageS)))} ago`;
+
+/** A message of the server as a sentence. @param {string} text */
+export const sentence = (text) => text.replace(/^[a-z]+ /, (word) => word[0].toUpperCase() + word.slice(1));
+
+/** @param {server.Progress} progress `of` is 0 if it is not known */
+export const readingLabel = ({ done, of }) =>
+  `Read ${of ? `${numberLabel(done)} of ${countLabel(of, "key")}` : countLabel(done, "key")}…`;
