@@ -173,6 +173,22 @@ class BrowserCase(ConsoleCase):
         """Click the button whose name contains this text."""
         self.page.get_by_role("button", name=button).click()
 
+    def open_menu(self) -> Locator:
+        """Open the menu of the folder that is shown, and return its items."""
+        self.press("More actions")
+        return self.page.get_by_role("menuitem")
+
+    def choose(self, item: str) -> None:
+        """Click the item of the folder's menu whose name contains this text, such as "Export" or "Rename"."""
+        self.open_menu().filter(has_text=item).click()
+
+    def open_time_panel(self) -> Locator:
+        """Show the slider of the folder, unless it is shown already, and return its panel."""
+        button = self.page.get_by_role("button", name="Go back in time")
+        if button.get_attribute("aria-expanded") == "false":
+            button.click()
+        return self.page.get_by_role("group", name="Go back in time")
+
     def row(self, name: str) -> Locator:
         """The line of a key or level in the tree."""
         return self.page.get_by_role("treeitem").filter(has=self.page.get_by_text(name, exact=True))

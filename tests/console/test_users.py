@@ -189,11 +189,11 @@ class AccessTests(UsersCase):
         page = self.open_page(f"{self.start_console('--user', f'alice:{PASSWORD}')}#/keys/a/1")
         buttons = page.locator("main .toolbar > button")
         changes = ["Edit", "Copy to…", "Rename", "Delete"]
-        tools = ["New key here", "Compare", "Export", "Import"]
+        tools = ["Go back in time", "Compare", "New key here"]
         expect(buttons).to_have_text(["New key", *changes])
         for path, expected in (
-            ("a/", ["Copy to…", *tools]),
-            ("b/", ["Copy to…", "Compare", "Export"]),
+            ("a/", tools),
+            ("b/", tools[:2]),
             ("a/2", ["Create"]),
             ("a/4", []),
             ("a/5", ["Copy to…"]),
@@ -201,6 +201,9 @@ class AccessTests(UsersCase):
             page.evaluate("path => { location.hash = `#/keys/${path}` }", path)
             expect(page.get_by_role("heading", name=path, exact=True)).to_be_visible()
             expect(buttons).to_have_text(["New key", *expected])
+            if path.endswith("/"):
+                imports = ["Import"] if expected == tools else []
+                expect(self.open_menu()).to_have_text(["Watch changes", "Export", *imports, "Copy to…"])
         for key in ("e", "Delete"):
             page.keyboard.press(key)
         expect(page.locator(".value")).to_have_text("1")
@@ -215,7 +218,8 @@ class AccessTests(UsersCase):
         self.return_to(page)
         expect(buttons).to_have_text(["New key", *changes])
         page.evaluate("location.hash = '#/keys/a/'")
-        expect(buttons).to_have_text(["New key", *changes[1:], *tools])
+        expect(buttons).to_have_text(["New key", *tools])
+        expect(self.open_menu()).to_have_text(["Watch changes", "Export", "Import", *changes[1:]])
 
     def test_certificate(self) -> None:
         """A user without a password is known by the name in the client's certificate."""

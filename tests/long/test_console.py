@@ -179,7 +179,7 @@ class SizeTests(SharedServerCase):
         """Copying ends when the user cancels it, and the page says how far it came."""
         self.open_with({f"a/{number}": "" for number in range(5000)})
         self.row("a/").click()
-        self.press("Copy")
+        self.choose("Copy")
         dialog = self.dialog(name="b/")
         dialog.get_by_role("button", name="Copy").click()
         expect(dialog.get_by_role("status")).to_contain_text("of 5,000 keys")

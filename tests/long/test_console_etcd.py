@@ -78,6 +78,7 @@ class Etcd35Tests(BrowserCase):
         self.call(CompactionRequest(revision=3))
         page = self.open_console(view="keys/f/")
         expect(page.get_by_role("row").last).to_contain_text("revision 4")
+        self.open_time_panel()
         expect(page.get_by_role("slider")).to_have_attribute("min", "3")
         expect(page.get_by_role("button", name="1 hour ago")).to_have_count(0)
         page.get_by_label("Go to a revision").fill("3")

@@ -12,6 +12,7 @@ import { fromText, keyLabel, prefixEnd, typedKey } from "../shared/bytes.js";
 import { html, withValue } from "../shared/html.js";
 import { emptyState, icon } from "../shared/icons.js";
 import { countLabel, sizeLabel } from "../shared/labels.js";
+import { Menu } from "../shared/menu.js";
 import { loadStyles } from "../shared/styles.js";
 import { Breadcrumb } from "./breadcrumb.js";
 import { KeyContent } from "./detail.js";
@@ -74,6 +75,7 @@ function useSize(name) {
 export function LevelDetail({ name, rights, start }) {
   const { size, isKey, error } = useSize(name);
   const [revision, setRevision] = useState(start);
+  const [showsTime, setShowsTime] = useState(start > 0 || !name); // "Go back in time" leads to all keys
   const [other, setOther] = useState(/** @type {string | null} */ (null)); // as typed; null unless folders are compared
   const [typed, setTyped] = useState("");
   const [filter, past, otherLabel] = [fromText(useSettled(typed)), useSettled(revision), useSettled(other)];
@@ -82,10 +84,27 @@ export function LevelDetail({ name, rights, start }) {
   const bytes = size && `${size.isExact ? "" : "about "}${sizeLabel(size.bytes)}`;
   const mayCopy = count > 0 && rights.mayChangeSome();
   const mayAdd = rights.mayChangeSome(name);
-  const compare = () => {
+  const mayRemove = count > 0 && rights.mayChange(name, prefixEnd(name));
+  const toggleTime = () => {
     setRevision(0);
+    setOther(null);
+    setShowsTime(!showsTime);
+  };
+  const toggleCompare = () => {
+    setRevision(0);
+    setShowsTime(false);
     setOther(other === null ? "" : null);
   };
+  const watch = () => location.assign(`#/changes/${encodeURIComponent(keyLabel(name))}`);
+  /** @type {(import("../shared/menu.js").MenuItem | false)[]} */
+  const rarer = [
+    { label: "Watch changes", icon: "pulse", act: watch },
+    { label: "Export", icon: "download", act: () => exportFolder(name, revision) },
+    mayAdd && { label: "Import", icon: "upload", act: () => importFile(name) },
+    mayCopy && { label: "Copy to…", icon: "copyTo", act: () => copyKeys(name, false, count) },
+    mayRemove && { label: "Rename", icon: "rename", act: () => copyKeys(name, true, count) },
+    mayRemove && { label: "Delete", icon: "trash", act: () => deleteLevel(name, count), isDangerous: true },
+  ];
   /** @param {string} prefix @param {number} at */
   const beside = (prefix, at) => html`<${Sides} key=${prefix} prefix=${name} otherPrefix=${prefix}
     otherRevision=${String(at)} filter=${filter} rights=${rights} onReverted=${() => setRevision(0)} />`;
@@ -97,37 +116,34 @@ export function LevelDetail({ name, rights, start }) {
   const heading = name ? html`<${Breadcrumb} name=${name} />` : html`<h1>All keys</h1>`;
   if (!size && hasCode(error, Code.PERMISSION_DENIED)) return html`${heading}${emptyState("lock", REFUSED)}`;
   return html`
-    ${heading}
-    ${error && !size && html`<p class="error" role="alert">${messageOf(error)}</p>`}
-    <div class="toolbar about">
-      <span>${size && `${countLabel(size.count, "key")}, ${bytes}`}</span>
-      <a class="button" href="#/changes/${encodeURIComponent(keyLabel(name))}">Watch changes</a>
-      ${mayCopy && html`<button onClick=${() => copyKeys(name, false, count)}>Copy to…</button>`}
-      ${
-        count > 0 &&
-        rights.mayChange(name, prefixEnd(name)) &&
-        html`
-          <button onClick=${() => copyKeys(name, true, count)}>Rename</button>
-          <button class="danger" onClick=${() => deleteLevel(name, count)}>Delete</button>
-        `
-      }
+    <div class="folder-heading">
+      ${heading}
+      <span class="muted">${size && `${countLabel(size.count, "key")}, ${bytes}`}</span>
     </div>
+    ${error && !size && html`<p class="error" role="alert">${messageOf(error)}</p>`}
     <div class="toolbar tools">
-      ${mayAdd && name && html`<button onClick=${() => createKey(keyLabel(name))}>${icon("plus")}New key here</button>`}
-      ${name && html`<button aria-pressed=${other !== null} onClick=${compare}>${icon("columns")}Compare</button>`}
-      <button onClick=${() => exportFolder(name, revision)}>${icon("download")}Export</button>
-      ${mayAdd && html`<button onClick=${() => importFile(name)}>${icon("upload")}Import</button>`}
       <input type="search" placeholder="Filter by name or value" aria-label="Filter by name or value"
         spellcheck=${false} value=${typed} onInput=${withValue(setTyped)} />
+      ${tool("history", "Go back in time", toggleTime, showsTime)}
+      ${name && tool("columns", "Compare", toggleCompare, other !== null)}
+      ${name && mayAdd && tool("plus", "New key here", () => createKey(keyLabel(name)))}
+      <${Menu} label="More actions" items=${rarer.filter(Boolean)} />
     </div>
-    ${
-      other === null
-        ? html`<${Slider} prefix=${name} revision=${revision} onChange=${setRevision} />`
-        : html`<${OtherFolder} name=${name} other=${other} onChange=${setOther} />`
-    }
+    ${showsTime && html`<${Slider} prefix=${name} revision=${revision} onChange=${setRevision} />`}
+    ${other !== null && html`<${OtherFolder} name=${name} other=${other} onChange=${setOther} />`}
     ${(size || !error) && table()}
     ${isKey && html`<h2>The key with this name</h2><${KeyContent} name=${name} rights=${rights} />`}
   `;
+}
+
+/**
+ * A button that shows only its icon where there is little room.
+ * @param {import("../shared/icons.js").IconName} name @param {string} label @param {() => void} act
+ * @param {boolean} [isExpanded] if it opens a panel
+ */
+function tool(name, label, act, isExpanded) {
+  return html`<button title=${label} aria-expanded=${isExpanded} onClick=${act}>
+    ${icon(name)}<span>${label}</span></button>`;
 }
 
 /**
