@@ -81,6 +81,7 @@ ACTIONS: Final[Mapping[str, Action]] = {
     "leases": coordination.read_leases,
     "leases-left": coordination.read_times_left,
     "level": levels.open_level,
+    "marks": folders.read_marks,
     "move-leader": cluster.move_leader,
     "rehearse-restore": cluster.rehearse_restore,
     "promote-member": cluster.promote_member,

@@ -22,6 +22,7 @@ declare namespace server {
     login: [{ user?: string; password?: string }, Empty];
     "login-method": [Empty, { method: LoginMethod }];
     logout: [Empty, Empty];
+    marks: [{ prefix: string }, { revisions: string[]; isComplete: boolean }];
     "move-leader": [{ id: string }, null];
     "promote-member": [{ id: string }, null];
     queues: [{ names: string[] }, Queue[]];
