@@ -1,16 +1,15 @@
 // A folder beside its own past or beside another folder, and the ways to make chosen keys equal.
 import { useState } from "preact/hooks";
-import { carryOut } from "../keys/changing.js";
 import { Comparison } from "../keys/history.js";
-import { call, follow } from "../server/api.js";
+import { askAbout } from "../plans/confirm.js";
+import { copyLabel, doneLabel } from "../plans/words.js";
+import { call } from "../server/api.js";
 import { useAnswer } from "../shared/answers.js";
 import { keyLabel } from "../shared/bytes.js";
-import { confirm } from "../shared/dialogs.js";
 import { html } from "../shared/html.js";
 import { emptyState, icon } from "../shared/icons.js";
 import { countLabel, numberLabel } from "../shared/labels.js";
 import { looksSecret, Secret } from "../shared/secrets.js";
-import { checked, Plan } from "./preview.js";
 import { joined, nameLink, shortValue, textOf, useTable } from "./rows.js";
 
 const SHORT = 24; // characters that fit into a cell; longer values can be compared line by line
@@ -27,7 +26,7 @@ const SHORT = 24; // characters that fit into a cell; longer values can be compa
 export function Sides({ prefix, otherPrefix, otherRevision, filter, rights, onReverted }) {
   const sides = { prefix, otherPrefix, otherRevision };
   const { table, isStale, above, below } = useTable({ ...sides, filter, order: "name", isDescending: false });
-  const [ticked, setTicked] = useState(/** @type {string[]} */ ([]));
+  const [ticked, setTicked] = useState(/** @type {server.Row[]} */ ([]));
   const [opened, setOpened] = useState(/** @type {string | null} */ (null));
   if (!table) return above;
   if (!table.count) return html`${above}${emptyState("search", "There are no such keys on either side.")}`;
@@ -35,25 +34,36 @@ export function Sides({ prefix, otherPrefix, otherRevision, filter, rights, onRe
   const isPast = prefix === otherPrefix;
   const [own, other] = shortNames(prefix, otherPrefix);
   const titles = isPast ? ["Now", "Then"] : [own, other];
-  const names = table.rows.filter((row) => row.differs && ticked.includes(row.name)).map((row) => row.name);
-  const choice = names.length ? { names } : { filter };
-  const what = names.length ? countLabel(names.length, "key") : isPast ? `all ${numberLabel(table.differing)}` : "all";
+  const shown = new Map(table.rows.map((row) => [row.name, row]));
+  // A tick counts even if the filter hides its row. Only the user can clear the ticks, and so get back to "all".
+  const chosen = ticked.map((row) => shown.get(row.name) ?? row).filter((row) => row.differs);
+  const choice = ticked.length ? { names: chosen.map((row) => row.name) } : { filter };
   /** @param {string} target @param {string} source */
   const act = async (target, source) => {
-    const title = isPast ? "Revert to the earlier values?" : `Copy from ${keyLabel(source)} to ${keyLabel(target)}?`;
     const parameters = { prefix: target, otherPrefix: source, otherRevision, ...choice };
-    if (!(await restore(title, isPast ? ["Revert", "Reverted"] : ["Copy", "Changed"], parameters))) return;
+    if ((await restore(parameters))?.state !== "done") return;
     setTicked([]);
     if (isPast) onReverted();
   };
-  /** @param {string} target @param {string} source @param {string} text */
-  const button = (target, source, text) =>
+  /** @param {string} target */
+  const label = (target) => {
+    if (isPast && ticked.length) return `Revert ${countLabel(chosen.length, "key")}`;
+    if (isPast) return filter ? `Revert ${countLabel(table.differing, "matching key")}` : `Revert all ${numberLabel(table.differing)}`;
+    const name = target === prefix ? own : other;
+    if (!ticked.length) return `Copy all ${filter ? "matching keys " : ""}to ${name}`;
+    const deleted = chosen.filter((row) => !(target === prefix ? row.right : row.left)).length;
+    return `${copyLabel(chosen.length - deleted, deleted)} ${deleted ? "in" : "to"} ${name}`;
+  };
+  /** @param {string} target @param {string} source */
+  const button = (target, source) =>
+    (table.differing > 0 || ticked.length > 0) &&
     rights.mayChangeSome(target) &&
-    html`<button class=${isPast ? "primary" : ""} disabled=${isStale} onClick=${() => act(target, source)}>
-      ${icon(isPast ? "undo" : "copy")}${text}</button>`;
+    html`<button class=${isPast ? "primary" : ""} disabled=${isStale || (ticked.length > 0 && !chosen.length)}
+      onClick=${() => act(target, source)}>${icon(isPast ? "undo" : "copy")}${label(target)}</button>`;
   const mayChoose = rights.mayChangeSome(prefix) || rights.mayChangeSome(otherPrefix);
   /** @param {server.Row} row */
-  const line = ({ name, left, right, differs }) => {
+  const line = (row) => {
+    const { name, left, right, differs } = row;
     const key = joined(prefix, name);
     const [kind, state] = !right
       ? ["good", isPast ? "created since" : `only in ${own}`]
@@ -61,7 +71,8 @@ export function Sides({ prefix, otherPrefix, otherRevision, filter, rights, onRe
         ? ["danger", isPast ? "deleted since" : `only in ${other}`]
         : ["warning", isPast ? "changed since" : "differs"];
     const isLong = [left, right].some((cell) => cell && (cell.bytes > SHORT || textOf(cell)?.includes("\n")));
-    const toggle = () => setTicked(ticked.includes(name) ? ticked.filter((each) => each !== name) : [...ticked, name]);
+    const isTicked = ticked.some((each) => each.name === name);
+    const toggle = () => setTicked(isTicked ? ticked.filter((each) => each.name !== name) : [...ticked, row]);
     /** @param {server.Cell | null} cell @param {string} whole @param {string} title */
     const side = (cell, whole, title) => html`<td data-title=${title}>
       <${Secret} name=${cell ? whole : ""}>${shortValue(cell)}<//></td>`;
@@ -71,7 +82,7 @@ export function Sides({ prefix, otherPrefix, otherRevision, filter, rights, onRe
           differs &&
           mayChoose &&
           html`<input type="checkbox" aria-label="Choose ${keyLabel(key)}"
-            checked=${ticked.includes(name)} onChange=${toggle} />`
+            checked=${isTicked} onChange=${toggle} />`
         }
         ${nameLink(left ? prefix : otherPrefix, name)}
       </div></th>
@@ -99,6 +110,8 @@ export function Sides({ prefix, otherPrefix, otherRevision, filter, rights, onRe
   const summary = table.differing
     ? `${countLabel(table.differing, "difference")} in ${countLabel(table.count, "key")}`
     : `No difference in ${countLabel(table.count, "key")}`;
+  const hidden = chosen.filter((row) => !shown.has(row.name)).length;
+  const ticks = `${countLabel(chosen.length, "key")} chosen${hidden ? `, ${numberLabel(hidden)} not shown` : ""}`;
   return html`
     ${above}
     <table class="folder sides" aria-label="Both sides of each key" aria-busy=${isStale}>
@@ -110,10 +123,10 @@ export function Sides({ prefix, otherPrefix, otherRevision, filter, rights, onRe
     </table>
     ${below}
     <div class="table-bar">
-      <strong role="status">${summary}</strong>
-      ${table.differing > 0 && isPast && button(prefix, prefix, `Revert ${what}`)}
-      ${table.differing > 0 && !isPast && button(prefix, otherPrefix, `Copy ${what} to ${own}`)}
-      ${table.differing > 0 && !isPast && button(otherPrefix, prefix, `Copy ${what} to ${other}`)}
+      <strong role="status">${ticked.length ? ticks : summary}</strong>
+      ${ticked.length > 0 && html`<button class="quiet" onClick=${() => setTicked([])}>Clear the choice</button>`}
+      ${button(prefix, otherPrefix)}
+      ${!isPast && button(otherPrefix, prefix)}
     </div>`;
 }
 
@@ -142,15 +155,22 @@ function Lines({ name, left, right, prefix, otherPrefix, otherRevision, titles }
   return values && html`<${Comparison} name=${key} before=${values[0]} after=${values[1]} titles=${titles} />`;
 }
 
-/** @param {string} title @param {[string, string]} verbs @param {server.Streams["restore"][0]} parameters */
-function restore(title, [action, done], parameters) {
-  let plan = /** @type {server.Plan | null} */ (null);
-  return confirm({
-    title,
-    content: html`<${Plan} inputs=${[]} skipped="whose lease has ended"
-      onPlan=${(/** @type {server.Plan | null} */ found) => (plan = found)}
-      read=${(/** @type {AbortSignal} */ signal) => follow("restore", { ...parameters, isPreview: true }, signal)} />`,
-    action,
-    act: (_, report, signal) => carryOut("restore", { ...parameters, seen: checked(plan).seen }, done, report, signal),
+/** Revert keys, or copy them from the other folder, after a preview. @param {server.Streams["restore"][0]} parameters */
+function restore(parameters) {
+  const { prefix, otherPrefix, otherRevision, filter } = parameters;
+  const [target, source] = [prefix, otherPrefix].map((each) => keyLabel(each) || "all keys");
+  const about = filter && `Only keys that match the filter “${keyLabel(filter)}”.`;
+  if (prefix === otherPrefix) {
+    const what = parameters.names ? `the chosen keys${prefix ? ` in ${target}` : ""}` : target;
+    return askAbout({ stream: "restore", parameters, title: `Revert ${what} to revision ${otherRevision}?`, about });
+  }
+  return askAbout({
+    stream: "restore",
+    parameters,
+    title: `Copy from ${source} to ${target}?`,
+    verb: "Copy",
+    about,
+    hidesValues: looksSecret(otherPrefix),
+    describe: (made) => `Changed ${doneLabel(made)} in ${target} to match ${source}.`,
   });
 }

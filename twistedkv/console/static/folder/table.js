@@ -1,17 +1,15 @@
 // The keys of a folder as they are now. Values are edited in place, and saved together.
 import { useState } from "preact/hooks";
-import { changeIfUnchanged } from "../keys/changing.js";
 import { cellDrafts as drafts, setCellDraft, useDraftNames } from "../keys/drafts.js";
 import { TimeLeft } from "../keys/rows.js";
+import { askAbout } from "../plans/confirm.js";
 import { call } from "../server/api.js";
 import { messageOf } from "../server/request.js";
 import { addressOf, fromText, keyLabel } from "../shared/bytes.js";
-import { confirm } from "../shared/dialogs.js";
 import { html, withValue } from "../shared/html.js";
 import { emptyState, icon } from "../shared/icons.js";
 import { countLabel, timeLabel } from "../shared/labels.js";
 import { Secret } from "../shared/secrets.js";
-import { ChangeList } from "./preview.js";
 import { isWhole, joined, nameLink, shortValue, textOf, useTable } from "./rows.js";
 
 const MAX_EDITS = 128; // the usual limit of a transaction
@@ -39,7 +37,7 @@ export function Table({ prefix, filter, rights }) {
   const save = async () => {
     try {
       setError("");
-      if (edited.length && (await review(edited))) discard();
+      if (edited.length) await review(prefix, edited);
     } catch (failure) {
       setError(messageOf(failure));
     }
@@ -137,37 +135,36 @@ function Row({ name, link, cell, time, mayChange }) {
   </tr>`;
 }
 
-/** Show how the drafts differ from the keys as they are now, and save them. @param {string[]} names */
-async function review(names) {
+/**
+ * Show how the drafts differ from the keys as they are now, save them, and drop those that were saved.
+ * @param {string} prefix @param {string[]} names
+ */
+async function review(prefix, names) {
   if (names.length > MAX_EDITS) throw new Error(`One transaction can change at most ${MAX_EDITS} keys. Discard some.`);
-  const answer = await call("kv/txn", { success: names.map((key) => ({ request_range: { key } })) });
-  /** @param {string} value */
-  const cellOf = (value) => ({ start: value, bytes: atob(value).length, revision: "", lease: "" });
-  const edits = names.map((name, at) => {
-    const now = answer.responses?.[at].response_range?.kvs?.[0];
-    const { text = null, revision: seen } = drafts.get(name) ?? {};
-    const [value, revision] = [text === null ? null : fromText(text), now?.mod_revision ?? "0"];
-    const sides = { left: now ? cellOf(now.value ?? "") : null, right: value === null ? null : cellOf(value) };
-    return { name, value, revision, isOutdated: revision !== seen, ...sides };
+  const reviewed = new Map(names.map((name) => [name, drafts.get(name)]));
+  const edits = names.map((name) => {
+    const text = reviewed.get(name)?.text ?? null;
+    return { name, value: text === null ? null : fromText(text) };
   });
-  const outdated = edits.filter((each) => each.isOutdated).map(({ name }) => keyLabel(name));
-  const changes = edits.filter(({ left, right }) => left || right);
-  const count = countLabel(changes.length, "change");
-  return confirm({
-    title: `Save ${count}?`,
-    content: html`
-      ${
-        outdated.length > 0 &&
-        html`<p class="error" role="alert">Since you began, somebody else has changed ${outdated.join(", ")}. “Now”
-          shows the new values, which you would overwrite.</p>`
-      }
-      <${ChangeList} changes=${changes} />
-      <p class="muted">All are saved together, in one transaction.</p>`,
-    action: "Save",
-    act: async () => {
-      if (changes.length && !(await changeIfUnchanged(changes, `Saved ${count}.`))) {
-        throw new Error("Not saved: somebody else has just changed one of the keys. Cancel, and review them again.");
-      }
-    },
+  const made = await askAbout({
+    stream: "edit",
+    parameters: { edits },
+    title: `Save your changes${prefix ? ` in ${keyLabel(prefix)}` : ""}?`,
+    warn: (signal) => warnIfOutdated(names, signal),
   });
+  if (made?.state !== "done" || made.omitted.some((each) => each.count > each.names.length)) return;
+  const unsaved = made.omitted.flatMap((each) => each.names);
+  for (const [name, draft] of reviewed) {
+    if (drafts.get(name) === draft && !unsaved.includes(name)) setCellDraft(name, null);
+  }
+}
+
+/** Name the keys that were changed since their drafts began. @param {string[]} names @param {AbortSignal} signal */
+async function warnIfOutdated(names, signal) {
+  const { responses = [] } = await call("kv/txn", { success: names.map((key) => ({ request_range: { key } })) }, signal);
+  const outdated = names.filter(
+    (name, at) => responses[at].response_range?.kvs?.[0].mod_revision !== drafts.get(name)?.revision,
+  );
+  if (!outdated.length) return "";
+  return `Since you began, somebody else has changed ${outdated.map(keyLabel).join(", ")}. You would overwrite that.`;
 }

@@ -1,12 +1,14 @@
 // Creates, copies, renames and deletes keys and levels, after saying what will happen.
+import { askAbout } from "../plans/confirm.js";
+import { doneLabel } from "../plans/words.js";
 import { call } from "../server/api.js";
 import { addressOf, fromText, keyLabel, typedKey } from "../shared/bytes.js";
 import { confirm } from "../shared/dialogs.js";
-import { html } from "../shared/html.js";
-import { countLabel } from "../shared/labels.js";
-import { carryOut, changeIfUnchanged, offerUndo } from "./changing.js";
+import { html, withValue } from "../shared/html.js";
+import { looksSecret } from "../shared/secrets.js";
+import { changeIfUnchanged } from "./changing.js";
 
-const CAREFUL = 100; // to delete more keys than this, the user has to type their prefix
+const RECOVERY = "You can undo this until the history is compacted.";
 
 /** @param {string} name base64 */
 function go(name) {
@@ -34,67 +36,61 @@ export async function createKey(start) {
 }
 
 /**
- * Copy or rename (`moves`) a key, or a level with its `count` keys.
+ * Copy or rename (`moves`) a key, or a level if it has a `count` of keys.
  * @param {string} name base64
  * @param {boolean} moves
  */
 export async function copyKeys(name, moves, count = 0) {
   const isLevel = count > 0;
-  const what = isLevel ? `${countLabel(count, "key")} with this prefix` : "the key";
-  await confirm({
-    title: moves ? `Rename ${keyLabel(name)}` : `Copy ${keyLabel(name)}`,
-    content: html`
-      <p>${moves ? "Renames" : "Copies"} ${what}. Existing keys are not replaced.</p>
-      <label>New name<input name="name" value=${keyLabel(name)} required spellcheck=${false} autofocus /></label>
-    `,
-    action: moves ? "Rename" : "Copy",
-    act: async (fields, report, signal) => {
+  const [label, address] = [keyLabel(name), location.hash];
+  const verb = moves ? "Rename" : "Copy";
+  let target = name;
+  /** @param {import("../plans/confirm.js").FieldProperties<"copy">} properties */
+  const Fields = ({ onChange }) => {
+    /** @param {string} text */
+    const type = (text) => {
       // Without the separator, "a/b" would become "cb" if somebody renames "a/" to "c".
-      const target = typedKey(isLevel && !fields.name.endsWith("/") ? `${fields.name}/` : fields.name);
-      const parameters = { from: name, to: target, isLevel, moves };
-      const done = await carryOut("copy", parameters, moves ? "Renamed" : "Copied", report, signal);
-      if (!done) throw new Error("The key no longer exists.");
-      go(target);
-    },
+      target = typedKey(isLevel && !text.endsWith("/") ? `${text}/` : text);
+      onChange(text && target !== name ? { from: name, to: target, isLevel, moves } : null);
+    };
+    return html`<label>New name
+      <input name="name" defaultValue=${label} required spellcheck=${false} autofocus onInput=${withValue(type)} />
+    </label>`;
+  };
+  const made = await askAbout({
+    stream: "copy",
+    parameters: null,
+    title: `${verb} ${label}`,
+    verb,
+    about: "Existing keys are not replaced.",
+    Fields,
+    hidesValues: looksSecret(name),
+    describe: (done) =>
+      `${moves ? "Renamed" : "Copied"} ${isLevel ? `${doneLabel(done)} from ` : ""}${label} to ${keyLabel(target)}.`,
   });
+  if (made?.state === "done" && location.hash === address) go(target);
 }
 
 /** @param {string} name base64 */
 export async function deleteKey(name) {
-  await confirm({
+  await askAbout({
+    stream: "edit",
+    parameters: { edits: [{ name, value: null }] },
     title: `Delete ${keyLabel(name)}?`,
-    content: html`<p>You can put the key back from its history until the history is compacted.</p>`,
-    action: "Delete",
-    dangerous: true,
-    act: async () => {
-      const { deleted, header } = await call("kv/deleterange", { key: name });
-      offerUndo(`Deleted ${keyLabel(name)}.`, deleted ? [{ revision: header.revision, keys: [name] }] : []);
-    },
+    verb: "Delete",
+    about: RECOVERY,
   });
 }
 
-/** @param {string} name base64 of the prefix @param {number} count */
-export async function deleteLevel(name, count) {
-  const expected = keyLabel(name);
-  const needsName = count > CAREFUL;
-  const done = await confirm({
-    title: `Delete ${countLabel(count, "key")}?`,
-    content: html`
-      <p>Deletes all keys that start with <code>${expected}</code>.</p>
-      <p>You can bring them back until the history is compacted.</p>
-      ${
-        needsName &&
-        html`<label>Type <code>${expected}</code> to confirm
-          <input name="name" required spellcheck=${false} autofocus />
-        </label>`
-      }
-    `,
-    action: `Delete ${countLabel(count, "key")}`,
-    dangerous: true,
-    act: async (fields, report, signal) => {
-      if (needsName && fields.name !== expected) throw new Error(`Type exactly ${expected} to confirm.`);
-      await carryOut("delete-level", { prefix: name }, "Deleted", report, signal);
-    },
+/** @param {string} name base64 of the prefix */
+export async function deleteLevel(name) {
+  const address = location.hash;
+  const made = await askAbout({
+    stream: "delete-level",
+    parameters: { prefix: name },
+    title: `Delete the keys in ${keyLabel(name)}?`,
+    about: RECOVERY,
+    prefix: keyLabel(name),
   });
-  if (done) go("");
+  if (made?.state === "done" && !made.omitted.length && location.hash === address) go("");
 }

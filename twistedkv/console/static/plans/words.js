@@ -39,12 +39,23 @@ export const changesOf = (plan) => plan.created + plan.changed + plan.deleted;
 
 /** The button that applies a plan, such as "Delete 302 keys". @param {server.Plan} plan */
 export function actionLabel(plan) {
+  if (plan.kind === "copy" && !plan.undone && plan.deleted) return copyLabel(plan.created + plan.changed, plan.deleted);
   const keys = countLabel(keysOf(plan, changesOf(plan)), "key");
   return `${wordsOf(plan).verb} ${plan.undone ? "for " : ""}${keys}`;
 }
 
+/** A chosen key that only the target of a copy has is deleted. @param {number} copied @param {number} deleted */
+export function copyLabel(copied, deleted) {
+  if (!deleted) return `Copy ${countLabel(copied, "key")}`;
+  const deletion = countLabel(deleted, "key");
+  return copied ? `Copy ${numberLabel(copied)} and delete ${deletion}` : `Delete ${deletion}`;
+}
+
 /** "Undo" or "Redo", whichever takes a change back. @param {server.Made} made */
 export const reversalOf = (made) => (isUndo(made) ? REDO : UNDO).verb;
+
+/** The number of keys that a job has changed, such as "302 keys". @param {server.Made} made */
+export const doneLabel = (made) => countLabel(keysOf(made, made.done), "key");
 
 /** Such as "prod/db" or "302 keys in prod/". @param {server.Made} made */
 function keysLabel(made) {
@@ -52,10 +63,10 @@ function keysLabel(made) {
   if (made.of === 1) return place;
   const all = countLabel(keysOf(made, made.of), "key");
   const keys = made.done < made.of ? `${numberLabel(keysOf(made, made.done))} of ${all}` : all;
-  return place ? `${keys} ${made.kind === "rename" ? "in" : "under"} ${place}` : keys;
+  return place ? `${keys} in ${place}` : keys;
 }
 
-/** Such as "the deletion of 302 keys under prod/". @param {server.Made} made */
+/** Such as "the deletion of 302 keys in prod/". @param {server.Made} made */
 export const changeLabel = (made) => `the ${KINDS[made.kind].noun} of ${keysLabel(made)}`;
 
 /** What a job is doing, or has done, and where. @param {server.Made} made */

@@ -23,6 +23,7 @@ declare namespace server {
     "login-method": [Empty, { method: LoginMethod }];
     logout: [Empty, Empty];
     "made-changes": [Empty, Made[]];
+    marks: [{ prefix: string }, { revisions: string[]; isComplete: boolean }];
     "move-leader": [{ id: string }, null];
     "promote-member": [{ id: string }, null];
     queues: [{ names: string[] }, Queue[]];
