@@ -35,16 +35,19 @@ _AFTER_KIND: Final = "|".join(f"(?<={kind}key)|(?<={kind}[-_.]key)" for kind in 
 _SECRET_VALUES: Final = tuple(
     re.compile(pattern.encode())
     for pattern in (
-        r"""://[^\s/:"\[]*:([^\s/@"]+|(?!\d+[/,])[^\s:@"]+)@""",  # a URL; the second form has a / in its password
+        # A URL with a password. A password may contain a slash, but then it must not look like a port.
+        r"""://[^\s/:"\[]*:([^\s/@"]+|(?!\d+[/,])[^\s:@"]+)@(?!sha256:)""",
         r"@(tcp|unix)\(",  # MySQL's driver for Go
         r"jdbc:oracle:\w+:\w+/",
         r"private key( block)?-----",
         rf"pass(word|wd|phrase|(?<![a-z]pass)(?<!proxy_pass)){_IS_SET}",  # connection strings, and fields of files
         rf"pwd{_IS_SET}",
+        rf"dsn{_IS_SET}",
         rf"secret{_IS_SET}",
         rf"token{_IS_SET}",
         rf"key(-data{_IS_SET}|{_IS_SET}({_AFTER_KIND}))",
         r"k_(live|test)_(?<=[sr]k_...._)\w{8}",  # Stripe
+        r"gh[pousr]_[a-z0-9]{36}",  # GitHub
         r"bearer [\w.~+/-]{20}",
     )
 )

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import difflib
 import os
 import sys
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager, nullcontext, suppress
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager, nullcontext
 from dataclasses import replace
 
 import click
@@ -21,12 +20,14 @@ from twistedkv.cli.session import open_channel, run_connected
 from twistedkv.cli.terminal import printable, progress, styled
 from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import KVError
-from twistedkv.gocompat.sizes import size_text
 from twistedkv.keyspace.comparing import Difference, differences
+from twistedkv.keyspace.linediff import Extent, Line, Mark, line_diff
 
 _FAILED = 2  # exit status, as of diff(1)
 VALUE_WIDTH = 72  # characters beside the key
-_CONTEXT_LINES = 1
+_EXTENT = Extent(context_lines=1, changed_lines=10_000, line_characters=1000, counts_unchanged=False)
+_SIGNS = {Mark.SAME: "  ", Mark.REMOVED: "- ", Mark.ADDED: "+ ", Mark.NOTE: ""}
+_COLOURS = {Mark.REMOVED: "red", Mark.ADDED: "green"}
 
 
 @click.command(cls=Command)
@@ -136,13 +137,16 @@ def shortened(value: bytes, width: int = VALUE_WIDTH) -> str:
 
 def value_changes(old: bytes, new: bytes) -> Iterator[str]:
     """The lines that differ between two values, with their context."""
-    with suppress(UnicodeDecodeError):
-        lines = old.decode().splitlines(), new.decode().splitlines()
-        if lines[0] == lines[1]:
-            yield "only the line endings differ"
-        for number, line in enumerate(difflib.unified_diff(*lines, lineterm="", n=_CONTEXT_LINES)):
-            if number > 1 and not line.startswith("@@"):  # the first two name files
-                colour = {"-": "red", "+": "green"}.get(line[0])
-                yield styled(f"{line[0]} {printable(line[1:].encode())}".rstrip(), fg=colour)
-        return
-    yield f"binary values of {size_text(len(old))} and {size_text(len(new))}"
+    # An empty value needs no note: its side has no lines, and the callers say whether the key exists.
+    return styled_lines(line_diff(old or None, new or None, _EXTENT))
+
+
+def styled_lines(lines: Iterable[Line]) -> Iterator[str]:
+    """The lines of a diff with their signs. On a terminal, the parts that differ are highlighted."""
+    for line in lines:
+        first, *others = line.pieces
+        pieces = [_SIGNS[line.mark] + first, *others]
+        if not any(others):
+            pieces = [pieces[0].rstrip()]
+        colour = _COLOURS.get(line.mark)
+        yield "".join(styled(piece, fg=colour, reverse=at % 2 == 1 or None) for at, piece in enumerate(pieces) if piece)

@@ -221,7 +221,7 @@ function Value({ pair, mayChange }) {
       </div>
       ${
         value
-          ? html`<${Secret} name=${pair.key}><${Text} value=${value} kind=${kind} /><//>`
+          ? html`<${Secret} name=${pair.key} value=${value}><${Text} value=${value} kind=${kind} /><//>`
           : html`<p class="empty">The value is empty.</p>`
       }
     </div>

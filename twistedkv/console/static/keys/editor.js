@@ -2,12 +2,13 @@
 import { useEffect, useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 import { messageOf, NO_RESPONSE } from "../server/request.js";
 import { useAnswer } from "../shared/answers.js";
+import { toText } from "../shared/bytes.js";
 import { confirm } from "../shared/dialogs.js";
 import { html } from "../shared/html.js";
 import { putIfUnchanged } from "./changing.js";
 import { Difference } from "./difference.js";
 import { draftOf, setDraft } from "./drafts.js";
-import { editable, kindsOf, parse, problemOf } from "./format.js";
+import { comparable, editable, isOneLineJson, kindsOf, parse, problemOf } from "./format.js";
 
 /** @import { Draft } from "./drafts.js" */
 /** @import { Problem } from "./format.js" */
@@ -25,6 +26,15 @@ function confirmInvalid(kind, { text, line }) {
 async function newDraft(pair) {
   const [kind] = await kindsOf(pair.value ?? "");
   return { base: pair, kind, text: editable(pair.value ?? "", kind) };
+}
+
+/**
+ * Two values as they are stored, without the indentation that the field may have added.
+ * @param {{before: string, after: string, kind: Draft["kind"], titles: [string, string]}} properties
+ */
+function StoredDifference({ before, after, kind, titles }) {
+  const [left, right] = useMemo(() => comparable(before, after, kind === "Hex" ? kind : "Text"), [before, after]);
+  return html`<${Difference} before=${left} after=${right} titles=${titles} />`;
 }
 
 /** @param {Properties} properties */
@@ -61,20 +71,31 @@ function Form({ pair, onClose, Field, start }) {
 
   const before = useMemo(() => editable(base.value ?? "", kind), [base]);
   useLayoutEffect(() => setDraft(pair.key, text === before ? null : { base, kind, text }), [base, text]);
+  const stored = base.value ?? "";
+  const isIndented = useMemo(() => kind === "JSON" && isOneLineJson(toText(stored) ?? ""), [stored]);
+  const [keepsOneLine, setKeepsOneLine] = useState(true);
+  const isAsTyped = isIndented && !keepsOneLine;
+  /** @param {string} edited */
+  const valueFor = (edited) =>
+    edited === before && !isAsTyped ? stored : parse(edited, isAsTyped ? "Text" : kind, stored);
+  const shown = useMemo(() => valueFor(compared), [compared, stored, isAsTyped]);
   const isOutdated = pair.mod_revision !== base.mod_revision;
   const close = () => {
     setDraft(pair.key, null);
     onClose();
   };
-  const maySave = text !== before && !isOutdated;
+  const isChanged = text === compared ? shown !== stored : text !== before;
+  const maySave = isChanged && !isOutdated;
   /** @param {boolean} isWarned */
   const save = async (isWarned) => {
     setError("");
     const found = await problemOf(kind, text); // `problem` may be that of the text a moment ago
     setProblem(found);
     if (found && (kind === "Hex" || !(isWarned || (await confirmInvalid(kind, found))))) return;
+    const value = text === compared ? shown : valueFor(text);
+    if (value === stored) return setCompared(text); // for example, only the indentation was edited
     try {
-      if (await putIfUnchanged(pair.key, parse(text, kind, base.value ?? ""), base.mod_revision, "Saved.")) {
+      if (await putIfUnchanged(pair.key, value, base.mod_revision, "Saved.")) {
         close();
       } else {
         setError("Not saved: somebody else has changed the key.");
@@ -97,7 +118,7 @@ function Form({ pair, onClose, Field, start }) {
       isOutdated &&
       html`<div class="card warning" role="alert">
         <p>Somebody else has changed this key since you began. This is the difference from the value that you saw:</p>
-        <${Difference} before=${before} after=${editable(pair.value ?? "", kind)} titles=${["You saw", "Now"]} />
+        <${StoredDifference} before=${stored} after=${pair.value ?? ""} kind=${kind} titles=${["You saw", "Now"]} />
         <div class="actions">
           <button onClick=${() => setBase(pair)}>Keep my text, and compare it with the new value</button>
         </div>
@@ -105,8 +126,15 @@ function Form({ pair, onClose, Field, start }) {
     }
     <h2>${label}</h2>
     <${Field} label=${label} kind=${kind} start=${start.text} problem=${problem} onInput=${setText} />
+    ${
+      isIndented &&
+      html`<p><label class="check">
+        <input type="checkbox" checked=${keepsOneLine} onChange=${() => setKeepsOneLine(!keepsOneLine)} />
+        Save in one line, with the spacing that the value has now
+      </label></p>`
+    }
     <h2>What will change</h2>
-    <${Difference} before=${before} after=${compared} titles=${["Now", "After saving"]} />
+    <${StoredDifference} before=${stored} after=${shown} kind=${kind} titles=${["Now", "After saving"]} />
     ${error && html`<p class="error" role="alert">${error}</p>`}
     <div class="actions">
       <button onClick=${close}>Cancel</button>

@@ -31,7 +31,7 @@ export async function kindsOf(value) {
 export function format(value, kind) {
   const text = toText(value);
   if (kind === "Hex" || text === null) return hexOf(toBytes(value));
-  return kind === "JSON" ? indented(text) : text;
+  return kind === "JSON" && !jsonError(text) ? indented(text) : text;
 }
 
 /**
@@ -45,7 +45,7 @@ export function editable(value, kind) {
 }
 
 /**
- * The value for an edited text. JSON without line breaks stays like that.
+ * The value for an edited text. What was not edited keeps its spacing and its line breaks.
  * @param {string} text @param {Kind | ""} kind @param {string} before the value that was made {@link editable}; base64
  * @returns {string} base64
  */
@@ -53,9 +53,26 @@ export function parse(text, kind, before) {
   if (kind === "Hex")
     return fromBytes(Uint8Array.from(text.match(/[0-9a-f]{2}/gi) ?? [], (pair) => parseInt(pair, 16)));
   const old = toText(before) ?? "";
-  const wasCompact = kind === "JSON" && isOneLine(old) && !jsonError(text);
-  return fromText(wasCompact ? compact(text, old) + old.slice(old.trimEnd().length) : withLineBreaksOf(old, text));
+  const staysOneLine = kind === "JSON" && isOneLineJson(old) && !jsonError(text);
+  return fromText(staysOneLine ? withSpacingOf(old, text) : withLineBreaksOf(old, text));
 }
+
+/**
+ * Two values as texts that differ wherever the values differ. JSON of one line is indented, unless that would hide a
+ * change of its spacing. Null is a key that does not exist.
+ * @param {string | null} before base64 @param {string | null} after base64 @param {Kind} kind
+ */
+export function comparable(before, after, kind) {
+  const [old, text] = [before, after].map((each) => toText(each ?? ""));
+  let shownAs = /** @type {Kind} */ ("Text");
+  if (kind === "Hex" || old === null || text === null) shownAs = "Hex";
+  else if (kind === "JSON" && isOneLineJson(old) && isOneLineJson(text) && withSpacingOf(old, text) === text)
+    shownAs = "JSON";
+  return [before, after].map((each) => (each === null ? null : format(each, shownAs)));
+}
+
+/** Whether a text is JSON that the editor indents. @param {string} text */
+export const isOneLineJson = (text) => isOneLine(text) && !jsonError(text);
 
 /** @param {string} text */
 const isOneLine = (text) => !text.trim().includes("\n");
@@ -139,13 +156,43 @@ function indented(text) {
 }
 
 /**
- * Remove the line breaks that {@link indented} has added. Keeps the spaces between parts if `before` had some.
- * @param {string} text
- * @param {string} before
+ * Undo {@link indented}. Unchanged tokens get the white space that they had, and others that of tokens like them.
+ * @param {string} before valid JSON
+ * @param {string} edited valid JSON
  */
-function compact(text, before) {
-  const space = /^[^"]*"(?:[^"\\]|\\.)*": /.test(before) ? " " : "";
-  return (text.match(JSON_TOKENS) ?? []).map((token) => (",:".includes(token) ? token + space : token)).join("");
+function withSpacingOf(before, edited) {
+  const old = before.match(JSON_TOKENS) ?? [];
+  const tokens = edited.match(JSON_TOKENS) ?? [];
+  const spaces = before.split(JSON_TOKENS); // before each token, and at the end
+  /** What decides about the space before a token. @param {string[]} all @param {number} at */
+  const placeOf = (all, at) => [all[at - 1], all[at]].map((each) => (/^[{}[\],:]/.test(each) ? each : "x")).join("");
+  /** @type {Map<string, string>} */
+  const usual = new Map();
+  for (let at = old.length - 1; at > 0; at -= 1) usual.set(placeOf(old, at), spaces[at]);
+  const afterSign = usual.get(",x") ?? usual.get(":x") ?? usual.get(":{") ?? usual.get(":[") ?? "";
+  const origins = originsOf(old, tokens);
+  /** @param {number} at */
+  const spaceBefore = (at) => {
+    if (at === 0) return spaces[0];
+    const place = placeOf(tokens, at);
+    const origin = origins[at] ?? (origins[at - 1] ?? Number.NaN) + 1;
+    if (origin > 0 && origin < old.length && placeOf(old, origin) === place) return spaces[origin];
+    return usual.get(place) ?? (",:".includes(tokens[at - 1]) ? (usual.get(`${tokens[at - 1]}x`) ?? afterSign) : "");
+  };
+  return tokens.map((token, at) => spaceBefore(at) + token).join("") + spaces[old.length];
+}
+
+/** For each unchanged token, its index among the old ones. @param {string[]} old @param {string[]} tokens */
+function originsOf(old, tokens) {
+  /** @type {(number | undefined)[]} */
+  const origins = [];
+  let at = 0;
+  const parts = diffLines(`${old.join("\n")}\n`, `${tokens.join("\n")}\n`, { timeout: MAX_DIFF_MS }) ?? [];
+  for (const { count, added, removed } of parts) {
+    for (let each = 0; each < count && !removed; each += 1) origins.push(added ? undefined : at + each);
+    if (!added) at += count;
+  }
+  return origins;
 }
 
 /** @param {Uint8Array} bytes */

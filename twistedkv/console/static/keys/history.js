@@ -1,5 +1,5 @@
 // The revisions of a key, any two of them side by side, and the way back to one.
-import { useEffect, useState } from "preact/hooks";
+import { useEffect, useMemo, useState } from "preact/hooks";
 import { useFeedProblem } from "../changes/feed.js";
 import { ask, call, follow } from "../server/api.js";
 import { isAborted, messageOf } from "../server/request.js";
@@ -8,10 +8,10 @@ import { toText } from "../shared/bytes.js";
 import { confirm } from "../shared/dialogs.js";
 import { html, withValue } from "../shared/html.js";
 import { sizeLabel, timeLabel } from "../shared/labels.js";
-import { Secret } from "../shared/secrets.js";
+import { holdsSecret, Secret } from "../shared/secrets.js";
 import { putIfUnchanged } from "./changing.js";
 import { Difference } from "./difference.js";
-import { format, kindsOf } from "./format.js";
+import { comparable, kindsOf } from "./format.js";
 
 const SHOWN = 100; // revisions, until the user asks for more
 
@@ -70,7 +70,7 @@ export function History({ name, pair, mayChange }) {
       setError(messageOf(failure));
       return;
     }
-    const now = pair?.value ?? "";
+    const now = pair ? (pair.value ?? "") : null;
     await confirm({
       title: `Put back the value of revision ${revision}?`,
       content: html`<${Comparison} name=${name} before=${now} after=${value}
@@ -90,7 +90,8 @@ export function History({ name, pair, mayChange }) {
   const hasTimes = revisions.some((each) => each.time); // etcd does not record them
   const hasAuthors = listed.some((each) => authors[each.revision]);
   /** @param {server.Revision} each */
-  const preview = (each) => html`<${Secret} name=${name}>${toText(each.preview) ?? sizeLabel(each.bytes)}<//>`;
+  const preview = (each) => html`<${Secret} name=${name} value=${each.preview} bytes=${each.bytes}
+    >${toText(each.preview) ?? sizeLabel(each.bytes)}<//>`;
   const problem = error && html`<p class="error" role="alert">${error}</p>`;
   if (!compacted) return problem || html`<p class="empty" role="status">Reading the history… ${read || ""}</p>`;
   return html`
@@ -140,7 +141,7 @@ function Compared({ name, revisions, chosen, select }) {
   /** @param {string} revision */
   const isDeleted = (revision) => revisions.find((each) => each.revision === revision)?.change === "deleted";
   /** @param {AbortSignal} signal */
-  const read = (signal) => Promise.all(chosen.map((each) => (isDeleted(each) ? "" : valueAt(name, each, signal))));
+  const read = (signal) => Promise.all(chosen.map((each) => (isDeleted(each) ? null : valueAt(name, each, signal))));
   const [values, error] = useAnswer(read, [chosen.join()]);
   /** @param {number} at @param {string} label */
   const choice = (at, label) => html`<label>${label}
@@ -161,17 +162,19 @@ function Compared({ name, revisions, chosen, select }) {
 }
 
 /**
- * Two values of the key `name`, formatted if both are of the same kind.
- * @param {{name: string, before: string, after: string, titles: string[]}} properties
+ * Two values of the key `name`. Null is a key that does not exist.
+ * @param {{name: string, before: string | null, after: string | null, titles: string[]}} properties
  */
 export function Comparison({ name, before, after, titles }) {
   const findKind = async () => {
-    const [left, right] = await Promise.all([kindsOf(before), kindsOf(after)]);
+    const [left, right] = await Promise.all([kindsOf(before ?? ""), kindsOf(after ?? "")]);
     return (before ? left : right).find((each) => (after ? right : left).includes(each));
   };
   const [kind] = useAnswer(findKind, [before, after]);
-  if (!kind) return null;
-  return html`<${Secret} name=${name}>
-    <${Difference} before=${format(before, kind)} after=${format(after, kind)} titles=${titles} />
+  const texts = useMemo(() => kind && comparable(before, after, kind), [before, after, kind]);
+  const isSecret = useMemo(() => [before, after].some((each) => holdsSecret(each ?? "")), [before, after]);
+  if (!texts) return null;
+  return html`<${Secret} name=${name} isSecret=${isSecret}>
+    <${Difference} before=${texts[0]} after=${texts[1]} titles=${titles} />
   <//>`;
 }

@@ -1,24 +1,68 @@
 // Keeps values that may be secrets off the screen until they are asked for. This is no access control.
-import { useLayoutEffect, useRef, useState } from "preact/hooks";
+// The rules are those of keyspace/secrecy.py, which explains them. Both must pass the cases in tests/support/secrecy.py.
+import { useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 import { keyLabel } from "./bytes.js";
 import { focusOn, html } from "./html.js";
 import { icon } from "./icons.js";
 
-const SECRET = /passw(or)?d|passphrase|secret|credential|(api|access|private|signing|encryption)[-_. ]?key|\.key$/i;
-const SECRET_WORD = /(^|[^a-z])(pass|pwd|dsn|tokens?)([^a-z]|$)/i; // but not "bypass" or "tokenizer"
+const KINDS = "api|access|account|private|secret|signing|encryption|master|license|auth|hmac|jwt|ssh|tls|ssl|aws|stripe";
+const TERMS =
+  "sort|primary|foreign|partition|shard|sharding|range|row|index|unique|composite|lookup|cache|routing|group|" +
+  "idempotency|object|map|lock|leader|election|label|topology|hot|shortcut|public|pub|publishable|per|by";
+const EXAMPLES = "a|my|the|some|other|another|new|old|first|last|next|start|end|test|example|sample|foo";
+const STAGES = "live|test|prod|production|staging|dev|old|new|v?\\d+";
+
+const SECRET_NAME = new RegExp(
+  "passw(or)?d|passphrase|secret|credential|(api|access|private|signing|encryption)[-_. ]?key|\\.key$" +
+    `|(^|[^a-z])(pass|pwd|dsn|tokens?|connection[-_. ]?strings?|(${KINDS})[-_. /]?keys?)([^a-z]|$)`,
+);
+const NAMED_KEY = new RegExp(`[a-z0-9][-_. ]key([-_. ](${STAGES}))?(/|$)`);
+const HARMLESS_KEY = new RegExp(`((^|[^a-z])(${TERMS})|(^|/)(${EXAMPLES}))[-_. ]key`, "g");
+
+// These see bytes, and \s would match the byte A0 of a letter in UTF-8.
+const IS_SET = /(?=\\?["']?[ \t]*[=:][ \t]*\\?["']?(?!(true|false|null)\b)[^ \t-\r"'\\,;&{[])/.source;
+const SECRET_VALUES = [
+  /:\/\/[^ \t-\r/:"[]*:([^ \t-\r/@"]+|(?!\d+[/,])[^ \t-\r:@"]+)@(?!sha256:)/,
+  /@(tcp|unix)\(/,
+  /jdbc:oracle:\w+:\w+\//,
+  /private key( block)?-----/,
+  new RegExp(`pass(word|wd|phrase|(?<![a-z]pass)(?<!proxy_pass))${IS_SET}`),
+  new RegExp(`(pwd|dsn|secret|token|key-data|(${KINDS})[-_.]?key)${IS_SET}`),
+  /[sr]k_(live|test)_\w{8}/,
+  /gh[pousr]_[a-z0-9]{36}/,
+  /bearer [\w.~+/-]{20}/,
+];
 
 /** Whether the name of a key suggests that its value is a secret. @param {string} name base64 */
 export function looksSecret(name) {
-  const words = atob(name).replace(/([a-z])([A-Z])/g, "$1_$2");
-  return SECRET.test(atob(name)) || SECRET_WORD.test(words);
+  const text = atob(name);
+  const words = text.replace(/([a-z])([A-Z])/g, "$1_$2").toLowerCase();
+  if (SECRET_NAME.test(text.toLowerCase()) || SECRET_NAME.test(words)) return true;
+  return NAMED_KEY.test(words.replace(HARMLESS_KEY, "/"));
 }
 
 /**
- * Shows what it contains; for a key that looks like a secret, only after a click.
- * @param {{name: string, children?: Markup}} properties `name` is base64
+ * Whether a value contains something like a password.
+ * @param {string} value base64 @param {number} bytes the size of the whole value, if `value` is only its beginning
  */
-export function Secret({ name, children }) {
-  const [shown, setShown] = useState("");
+export function holdsSecret(value, bytes = 0) {
+  const start = atob(value).toLowerCase();
+  const text = start.length < bytes ? `${start}@` : start; // a URL may be cut inside its password
+  return SECRET_VALUES.some((pattern) => pattern.test(text));
+}
+
+/**
+ * Shows what it contains; if that may be a secret, only after a click.
+ * @param {object} properties
+ * @param {string} properties.name of the key; base64
+ * @param {string} [properties.value] the value, or its beginning; base64
+ * @param {number} [properties.bytes] the size of the whole value, if `value` may be only its beginning
+ * @param {boolean} [properties.isSecret] true hides the content whatever the name and the value are
+ * @param {Markup} [properties.children]
+ */
+export function Secret({ name, value = "", bytes = 0, isSecret = false, children }) {
+  const [shown, setShown] = useState(/** @type {string | null} */ (null));
+  const isSuspect = useMemo(() => looksSecret(name) || holdsSecret(value, bytes), [name, value, bytes]);
   const place = useRef(/** @type {Element | null} */ (null)); // of the button, which has the focus when it goes
   useLayoutEffect(() => focusOn(place.current?.querySelector("[type=text], [tabindex], a")), [shown]);
   /** @param {EventAt<HTMLElement>} event */
@@ -26,7 +70,7 @@ export function Secret({ name, children }) {
     place.current = event.currentTarget.parentElement;
     setShown(name);
   };
-  if (shown === name || !looksSecret(name)) return children;
+  if (shown === name || !(isSecret || isSuspect)) return children;
   return html`<button type="button" class="secret" aria-label="Show the value of ${keyLabel(name)}"
     onClick=${show}>${icon("eye")}••••••••</button>`;
 }
