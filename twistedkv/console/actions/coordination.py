@@ -114,6 +114,7 @@ async def _read_queue(channel: Channel, name: bytes) -> object:
         {
             "key": base64_of(pair.key),
             "value": preview_of(pair.value),
+            "bytes": len(pair.value),
             "lease": str(pair.lease) if pair.lease else "",
             "revision": str(pair.create_revision),
             "isRegular": pair.lease != 0 and pair.key == name + b"/%x" % pair.lease,

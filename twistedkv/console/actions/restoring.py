@@ -25,6 +25,7 @@ from twistedkv.errors import Code, RPCError
 from twistedkv.keyspace.comparing import Difference, read_keys
 from twistedkv.keyspace.records import RecordError, json_format, yaml_format
 from twistedkv.keyspace.reverting import USUAL_TXN_OPS, Reversal
+from twistedkv.keyspace.secrecy import looks_secret
 from twistedkv.keyspace.transfer import Item, KeyWriter, Source, batches_of, export_keys
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.kv_pb2 import KeyValue
@@ -156,7 +157,7 @@ def _content(pair: KeyValue | None) -> tuple[bytes, int] | None:
 async def export_file(session: Session, parameters: Mapping[str, Any]) -> AsyncGenerator[object, None]:
     """Yield the ``text`` of an export of ``prefix`` at ``revision`` in pieces, as JSON or, with ``isYaml``, as YAML.
 
-    A preview ends after the first keys, and has their ``names``.
+    A preview ends after the first keys, and has their ``names``, and that of the first one that looks ``secret``.
     """
     is_yaml, is_preview = (parameter_of(parameters, name, bool, default=False) for name in ("isYaml", "isPreview"))
     reader = RangeReader(session.channel, bytes_of(parameters, "prefix"), number_of(parameters, "revision", 0))
@@ -165,7 +166,8 @@ async def export_file(session: Session, parameters: Mapping[str, Any]) -> AsyncG
         async for text, page in pieces:
             done += len(page)
             names = [base64_of(each.key) for each in page if is_preview]
-            yield {"text": text, "done": done, "of": reader.count, "names": names}
+            secret = next((each.key for each in page if is_preview and looks_secret(each.key, each.value)), b"")
+            yield {"text": text, "done": done, "of": reader.count, "names": names, "secret": base64_of(secret)}
             if names:
                 return
 

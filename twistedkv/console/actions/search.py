@@ -19,6 +19,7 @@ from twistedkv.console.actions.words import matches, piece_of, words_of
 from twistedkv.console.encoding import base64_of, bytes_of
 from twistedkv.console.permissions import readable_ranges
 from twistedkv.console.sessions import Session
+from twistedkv.keyspace.secrecy import looks_secret
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.keys import FROM_KEY, prefix_end
 from twistedkv.pb.kv_pb2 import KeyValue
@@ -138,7 +139,9 @@ async def _count(channel: Channel, start: bytes, end: bytes) -> int:
 
 
 def _entry(pair: KeyValue, words: Sequence[str]) -> object:
-    return {"name": base64_of(pair.key), "lease": str(pair.lease or ""), "piece": piece_of(words, pair.value)}
+    piece = piece_of(words, pair.value)
+    is_secret = bool(piece) and looks_secret(pair.key, pair.value)  # the page cannot tell that from a piece
+    return {"name": base64_of(pair.key), "lease": str(pair.lease or ""), "piece": piece, "isSecret": is_secret}
 
 
 def _line(entries: Iterable[object], last: bytes, left: int) -> dict[str, object]:

@@ -116,7 +116,8 @@ function Change({ change }) {
   const label = keyLabel(change.name);
   const value = change.isDeleted
     ? html`<a href=${address} aria-label="See the history of ${label}">${icon("clock")}See the history</a>`
-    : html`<${Secret} name=${change.name}>${toText(change.preview) ?? sizeLabel(change.bytes)}<//>`;
+    : html`<${Secret} name=${change.name} value=${change.preview} bytes=${change.bytes}
+      >${toText(change.preview) ?? sizeLabel(change.bytes)}<//>`;
   return html`<li class="${kind} ${change.isMarked ? "is-marked" : ""}">
     <time>${change.time}</time> <span class="kind badge ${badge}">${icon(picture)}${kind}</span>
     ${" "}<a href=${address}>${label}</a>

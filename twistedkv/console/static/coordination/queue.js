@@ -6,6 +6,7 @@ import { addressOf, keyLabel } from "../shared/bytes.js";
 import { html } from "../shared/html.js";
 import { countLabel, durationLabel, numberLabel } from "../shared/labels.js";
 import { useSecondsLeft } from "../shared/leases.js";
+import { Secret } from "../shared/secrets.js";
 import { leaseLabel } from "./leaseindex.js";
 
 const SHOWN = 5; // waiting programs
@@ -55,7 +56,9 @@ function Contender({ contender }) {
   else if (value) facts.push(`lease ${leaseLabel(lease)}`);
   if (left === null) facts.push("lease has ended");
   else if (left !== undefined) facts.push(`${durationLabel(left)} left if not renewed`);
-  return html`<a href=${addressOf(key)}>${label}</a> <span class="muted">${facts.join(", ")}</span>`;
+  const link = html`<a href=${addressOf(key)}>${label}</a>`;
+  const hidden = html`<${Secret} name=${key} value=${value} bytes=${contender.bytes}>${link}<//>`;
+  return html`${isRegular && value ? hidden : link} <span class="muted">${facts.join(", ")}</span>`;
 }
 
 /** @param {{name: string, contender: server.Contender, verb: string}} properties */

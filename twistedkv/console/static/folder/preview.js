@@ -14,7 +14,7 @@ const SETTLE_MS = 200; // without typing, before the server is asked; an import 
 export function ChangeList({ changes }) {
   /** @param {string} name @param {server.Cell | null} cell @param {string} kind @param {string} title */
   const side = (name, cell, kind, title) => html`<td class=${cell ? kind : ""} data-title=${title}>
-    <${Secret} name=${cell ? name : ""}>${shortValue(cell)}<//></td>`;
+    <${Secret} name=${cell ? name : ""} value=${cell?.start} bytes=${cell?.bytes}>${shortValue(cell)}<//></td>`;
   return html`<div class="change-list" tabindex="0" role="group" aria-label="Changes"><table class="folder sides">
     <thead><tr><th scope="col">Key</th><th scope="col">Now</th><th scope="col">Afterwards</th></tr></thead>
     <tbody>${changes.map(

@@ -64,7 +64,7 @@ export function Sides({ prefix, otherPrefix, otherRevision, filter, rights, onRe
     const toggle = () => setTicked(ticked.includes(name) ? ticked.filter((each) => each !== name) : [...ticked, name]);
     /** @param {server.Cell | null} cell @param {string} whole @param {string} title */
     const side = (cell, whole, title) => html`<td data-title=${title}>
-      <${Secret} name=${cell ? whole : ""}>${shortValue(cell)}<//></td>`;
+      <${Secret} name=${cell ? whole : ""} value=${cell?.start} bytes=${cell?.bytes}>${shortValue(cell)}<//></td>`;
     return html`<tr key=${name} class=${differs ? "differs" : "equal"}>
       <th scope="row"><div class="cell">
         ${
@@ -132,7 +132,7 @@ function shortNames(...prefixes) {
 function Lines({ name, left, right, prefix, otherPrefix, otherRevision, titles }) {
   /** @param {server.Cell | null} cell @param {string} at @param {string} revision @param {AbortSignal} signal */
   const value = async (cell, at, revision, signal) =>
-    (cell && (await call("kv/range", { key: joined(at, name), revision }, signal)).kvs?.[0].value) ?? "";
+    cell && ((await call("kv/range", { key: joined(at, name), revision }, signal)).kvs?.[0].value ?? "");
   const [values, error] = useAnswer(
     (signal) => Promise.all([value(left, prefix, "0", signal), value(right, otherPrefix, otherRevision, signal)]),
     [left?.revision, right?.revision],

@@ -119,7 +119,7 @@ function Row({ name, link, cell, time, mayChange }) {
   return html`<tr class=${isDeleted ? "is-deleted" : draft ? "is-edited" : ""}>
     <th scope="row">${link}</th>
     <td><div class="cell">
-      <${Secret} name=${name}>${value}<//>
+      <${Secret} name=${name} value=${cell.start} bytes=${cell.bytes}>${value}<//>
       ${draft && html`<span class="badge">${isDeleted ? "to be deleted" : "unsaved"}</span>`}
     </div></td>
     <td class="when">

@@ -8,7 +8,7 @@ import { confirm } from "../shared/dialogs.js";
 import { saveFile } from "../shared/files.js";
 import { html, withValue } from "../shared/html.js";
 import { countLabel, sizeLabel } from "../shared/labels.js";
-import { looksSecret, Secret } from "../shared/secrets.js";
+import { Secret } from "../shared/secrets.js";
 import { checked, Plan } from "./preview.js";
 
 const PREVIEW = 4000; // characters
@@ -38,7 +38,7 @@ function ExportPreview({ parameters }) {
   const [format, setFormat] = useState("JSON");
   const [start, error] = useAnswer(
     async (signal) => {
-      const found = { text: "", of: 0, names: /** @type {string[]} */ ([]) };
+      const found = { text: "", of: 0, secret: "" };
       for await (const line of follow(
         "export",
         { ...parameters, isYaml: format === "YAML", isPreview: true },
@@ -59,7 +59,7 @@ function ExportPreview({ parameters }) {
     ${
       start &&
       html`<p>The file has ${countLabel(start.of, "key")} with all values, secret ones too, and begins like this:</p>
-        <${Secret} name=${start.names.find(looksSecret) ?? ""}>
+        <${Secret} name=${start.secret} isSecret=${Boolean(start.secret)}>
           <pre class="value change-list" tabindex="0">${start.text.slice(0, PREVIEW)}</pre>
         <//>`
     }`;

@@ -128,7 +128,7 @@ function Form({ pair, onClose, Field, start }) {
     <${Field} label=${label} kind=${kind} start=${start.text} problem=${problem} onInput=${setText} />
     ${
       isIndented &&
-      html`<p><label class="check">
+      html`<p><label>
         <input type="checkbox" checked=${keepsOneLine} onChange=${() => setKeepsOneLine(!keepsOneLine)} />
         Save in one line, with the spacing that the value has now
       </label></p>`

@@ -52,6 +52,6 @@ export function Match({ entry }) {
   if (!entry.piece?.length) return null;
   const marked = entry.piece.map((text, at) => (at % 2 ? html`<mark>${text}</mark>` : text));
   return html`<span class="match" onClick=${keepForButton} onKeyDown=${keepForButton}>
-    <${Secret} name=${btoa(entry.name)}>${marked}<//>
+    <${Secret} name=${btoa(entry.name)} isSecret=${entry.isSecret}>${marked}<//>
   </span>`;
 }

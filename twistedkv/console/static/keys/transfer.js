@@ -5,7 +5,7 @@ import { confirm, inform, notify } from "../shared/dialogs.js";
 import { saveFile } from "../shared/files.js";
 import { html } from "../shared/html.js";
 import { sizeLabel } from "../shared/labels.js";
-import { Secret } from "../shared/secrets.js";
+import { holdsSecret, Secret } from "../shared/secrets.js";
 import { putIfUnchanged } from "./changing.js";
 import { Difference } from "./difference.js";
 import { readableText } from "./format.js";
@@ -60,7 +60,8 @@ export async function upload({ key, value: old = "", mod_revision: revision }, f
       ${
         before !== null &&
         after !== null &&
-        html`<${Secret} name=${key}><${Difference} before=${before} after=${after} titles=${["Now", "File"]} /><//>`
+        html`<${Secret} name=${key} value=${old} isSecret=${holdsSecret(value)}
+          ><${Difference} before=${before} after=${after} titles=${["Now", "File"]} /><//>`
       }
     </div>`,
     action: "Replace",

@@ -15,6 +15,7 @@ const RELOAD_MS = 5000; // after changes that were not reported one by one
  * @property {boolean} [isLevel]
  * @property {string} [lease] ID of the key's lease
  * @property {string[]} [piece] of the value, in which a search has found every second text
+ * @property {boolean} [isSecret] whether the value of the piece looks like a secret
  * @property {server.Size} [size] of the keys below a level, once it is known
  * @property {string} [changed] the revision of the last change that was seen, which is marked for a moment
  * @property {boolean} [isDeleted] shown for a moment, and then removed

@@ -47,7 +47,7 @@ declare namespace server {
     "delete-level": [{ prefix: string }, Progress];
     export: [
       { prefix: string; revision: string; isYaml: boolean; isPreview?: boolean },
-      Progress & { text: string; names: string[] },
+      Progress & { text: string; names: string[]; secret: string },
     ];
     import: [
       { name: string; content: string; from: string; to: string; nested: string; seen?: string; isPreview?: boolean },
@@ -76,7 +76,7 @@ declare namespace server {
   };
 
   // Keys
-  type Entry = { name: string; isLevel?: boolean; lease?: string; piece?: string[] };
+  type Entry = { name: string; isLevel?: boolean; lease?: string; piece?: string[]; isSecret?: boolean };
   type Level = { entries: Entry[]; more: boolean; revision?: string; isRestricted?: boolean };
   type Size = { count: number; bytes: number; isExact: boolean };
   type Progress = { done: number; of: number; step?: Step | null; isReading?: boolean };
@@ -123,7 +123,7 @@ declare namespace server {
 
   // Leases and locks
   type Lease = { id: string; ttl: number; granted: number; count: number; keys: string[]; queues: string[] };
-  type Contender = { key: string; value: string; lease: string; revision: string; isRegular: boolean };
+  type Contender = { key: string; value: string; bytes: number; lease: string; revision: string; isRegular: boolean };
   type Queue = { name: string; count: number; contenders: Contender[] };
   type Start = { time: number; isEarlier: boolean };
 
