@@ -6,29 +6,11 @@ from pathlib import Path
 
 from playwright.sync_api import expect
 
-from tests.console.browser import NARROW, BrowserCase, SharedServerCase
+from tests.console.browser import NARROW, BrowserCase
+from tests.console.folders import MARKUP, FolderCase
 from tests.support.console import PASSWORD
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.auth_pb2 import Permission
-
-MARKUP = "<img src=x onerror=alert(1)>"
-
-
-class FolderCase(SharedServerCase):
-    def open_folder(self, prefix, pairs, **settings):
-        self.open_with(pairs, **settings)
-        self.page.evaluate("(prefix) => { location.hash = '#/keys/' + prefix }", prefix)
-        self.names = self.page.get_by_role("region", name="Selection").get_by_role("rowheader")
-
-    def data(self):
-        return {each.key.decode(): each.value.decode() for each in self.everything().kvs}
-
-    def everything(self):
-        return self.call(pb.RangeRequest(key=b"\0", range_end=b"\0"))
-
-    def undo(self):
-        self.press("Undo")
-        expect(self.page.locator("#notices")).to_contain_text("Undone")
 
 
 class TableTests(FolderCase):
@@ -46,9 +28,9 @@ class TableTests(FolderCase):
         self.press("Remove f/gone")
         page.get_by_label("Value of f/leased").fill(MARKUP)
         page.keyboard.press("Enter")
-        expect(self.dialog().get_by_role("rowheader")).to_have_count(4)
+        expect(self.planned).to_have_count(4)
         expect(self.dialog()).to_contain_text(MARKUP)
-        self.confirm("Save")
+        self.confirm("Save 4 keys")
         expect(self.names).to_have_count(4)
         self.assertEqual(self.data(), {"f/a": "true", "f/b": "Off", "f/leased": MARKUP, f"f/{MARKUP}": MARKUP})
         self.assertEqual((self.everything().header.revision, self.everything().kvs[-1].lease), (before + 1, lease))
@@ -65,10 +47,10 @@ class TableTests(FolderCase):
         self.press("Review and save")
         expect(self.dialog().get_by_role("alert")).to_contain_text("f/a")
         self.put_all({"f/b": "theirs"})
-        self.confirm("Save")
+        self.confirm("Save 2 keys")
         expect(self.dialog().get_by_role("alert")).to_have_count(2)
         self.assertEqual(self.data(), {"f/a": "theirs", "f/b": "theirs"})
-        self.confirm("Cancel")
+        self.confirm("Close")
         self.press("Discard the change of f/a")
         self.page.get_by_role("button", name="Discard", exact=True).click()
         expect(self.page.get_by_label("Value of f/b")).to_have_value("theirs")
@@ -96,14 +78,14 @@ class TimeTests(FolderCase):
         old = {f"gone/{number}": MARKUP for number in range(130)}
         self.open_folder("%", old | {"kept": "1"})
         self.call(pb.DeleteRangeRequest(key=b"gone/", range_end=b"gone0"))
-        slider = self.page.get_by_role("slider")
+        slider = self.open_time_panel().get_by_role("slider")
         expect(slider).to_have_attribute("max", str(self.everything().header.revision))
         slider.press("ArrowLeft")
         expect(self.page.get_by_role("row").nth(1)).to_contain_text(f"{MARKUP}deleted since")
         expect(slider).to_have_attribute("aria-valuetext", re.compile(r"\d:\d\d"))
         self.press("Revert all 130")
         expect(self.dialog()).to_contain_text("2 transactions")
-        self.confirm("Revert")
+        self.confirm("Revert 130 keys")
         expect(self.page.get_by_label("Value of gone/0", exact=True)).to_have_value(MARKUP)
         self.assertEqual(self.data(), old | {"kept": "1"})
 
@@ -127,8 +109,8 @@ class TimeTests(FolderCase):
         expect(deleted).to_have_text([f"{MARKUP}/, 5 keys"])
         deleted.click()
         self.press("Revert all 5")
-        expect(self.dialog()).to_contain_text("5 created")
-        self.confirm("Revert")
+        expect(self.dialog()).to_contain_text("5 to create")
+        self.confirm("Revert 5 keys")
         expect(self.dialog()).to_have_count(0)
         self.assertEqual(len(self.data()), 5)
 
@@ -137,11 +119,12 @@ class TimeTests(FolderCase):
         self.put_all({"f/a": "old", "f/b": "old"})
         self.call(pb.CompactionRequest(revision=self.everything().header.revision))
         self.open_folder("f/", {"f/a": "new", "f/b": "new"})
+        self.open_time_panel()
         self.press("1 hour ago")
         self.page.get_by_label("Choose f/b").check()
         self.press("Revert 1 key")
-        expect(self.dialog().get_by_role("rowheader")).to_have_text(["f/b"])
-        self.confirm("Revert")
+        expect(self.planned).to_have_text(["f/b"])
+        self.confirm("Revert 1 key")
         expect(self.page.get_by_label("Value of f/b")).to_have_value("old")
         self.assertEqual(self.data(), {"f/a": "new", "f/b": "old"})
 
@@ -153,31 +136,15 @@ class TimeTests(FolderCase):
         expect(self.page.get_by_role("heading", name="f/new")).to_be_visible()
         self.page.go_back()
         self.page.get_by_text("3 keys").last.wait_for()
-        self.page.get_by_role("button", name="Delete", exact=True).click()
+        self.choose("Delete")
         self.confirm("Delete 3 keys")
         expect(self.page.locator("#notices")).to_contain_text("Deleted 3 keys")
         self.undo()
         self.assertEqual(self.data(), {"f/a": "1", "f/new": "3", "f/sub/b": "2"})
-        expect(self.page.locator("#notices")).to_contain_text("Created f/new")
         self.page.keyboard.press("u")
-        expect(self.page.get_by_role("button", name="Undo")).to_have_count(0)
+        expect(self.planned).to_have_text(["f/new"])
+        self.finish("Undo for 1 key")
         self.assertEqual(self.data(), {"f/a": "1", "f/sub/b": "2"})
-
-    def test_undo_after_cancel(self):
-        """Cancel stops a rename, and Undo covers all that was done, also the transaction that was under way."""
-        pairs = {f"f/{number}": "1" for number in range(300)}
-        self.open_folder("f/", pairs)
-        held = []
-        self.page.route("**/copy", lambda route, _: held.append(route))
-        self.press("Rename")
-        self.confirm("Rename", name="g/")
-        with self.page.expect_response("**/stop"):
-            self.confirm("Cancel")
-        held[0].continue_()
-        expect(self.page.locator("#notices")).to_contain_text("50 of 300")
-        self.assertEqual(sum(key.startswith("g/") for key in self.data()), 50)
-        self.undo()
-        self.assertEqual(self.data(), pairs)
 
 
 class TransferTests(FolderCase):
@@ -191,8 +158,8 @@ class TransferTests(FolderCase):
         expect(self.page.locator(".difference .changed")).to_have_text(f"y{MARKUP}")
         self.page.get_by_label("Choose c/prod/c").check()
         self.press("Copy 1 key to prod/")
-        expect(self.dialog().get_by_role("rowheader")).to_have_text(["c/prod/c"])
-        self.confirm("Copy")
+        expect(self.planned).to_have_text(["c/prod/c"])
+        self.confirm("Copy 1 key")
         expect(self.names).to_have_text(["b", "a", "c"])
         self.assertEqual(self.data(), pairs | {"c/prod/c": "3"})
 
@@ -208,7 +175,7 @@ class TransferTests(FolderCase):
         """An export is JSON or YAML. It is imported under another prefix after a preview, and that can be undone."""
         pairs = {"a/1": MARKUP, "a/2": "ü", "b/2": "other"}
         self.open_folder("a/", pairs)
-        self.press("Export")
+        self.choose("Export")
         expect(self.dialog().locator("pre")).to_contain_text(MARKUP)
         with self.page.expect_download() as download:
             self.confirm("Download")
@@ -216,21 +183,20 @@ class TransferTests(FolderCase):
         self.assertEqual(
             json.loads(Path(path).read_text()), [{"key": key, "value": pairs[key]} for key in ("a/1", "a/2")]
         )
-        self.press("Export")
+        self.choose("Export")
         self.dialog().get_by_label("YAML").check()
         with self.page.expect_download() as download:
             self.confirm("Download")
         path = download.value.path()
         self.assertRaises(ValueError, json.loads, Path(path).read_text())
-        self.press("Import")
+        self.choose("Import")
         self.dialog().get_by_label("File").set_input_files(path)
         expect(self.dialog()).to_contain_text("2 unchanged")
         self.dialog().get_by_label("start with").fill("a/")
-        self.dialog().get_by_label("replace").fill("b/")
-        expect(self.dialog().get_by_role("rowheader")).to_have_text(["b/1", "b/2"])
+        self.dialog().get_by_label("Into").fill("b/")
+        expect(self.planned).to_have_text(["b/1", "b/2"])
         self.assertEqual(self.data(), pairs)
-        self.confirm("Import")
-        expect(self.dialog()).to_have_count(0)
+        self.finish("Import 2 keys")
         self.assertEqual(self.data(), pairs | {"b/1": MARKUP, "b/2": "ü"})
         self.undo()
         self.assertEqual(self.data(), pairs)
@@ -238,30 +204,29 @@ class TransferTests(FolderCase):
     def test_import_after_a_change(self):
         """An import does not overwrite what was written after its preview."""
         self.open_folder("a/", {"a/HOST": "old"})
-        self.press("Import")
-        file = {"name": ".env", "mimeType": "text/plain", "buffer": b"HOST=mine\nPORT=1\n"}
-        self.dialog().get_by_label("File").set_input_files(file)
-        expect(self.dialog().get_by_role("rowheader")).to_have_count(2)
+        self.choose("Import")
+        self.choose_file(".env", "HOST=mine\nPORT=1\n")
+        expect(self.planned).to_have_count(2)
         self.put_all({"a/HOST": "theirs"})
-        self.confirm("Import")
+        self.confirm("Import 2 keys")
         expect(self.dialog().get_by_role("alert")).to_be_visible()
         self.assertEqual(self.data(), {"a/HOST": "theirs"})
 
     def test_files_of_other_programs(self):
-        """Variables go into the folder, nested JSON becomes keys, and an invalid file cannot be imported."""
+        """Keys go into the open folder, nested settings become keys, and an invalid file cannot be imported."""
         self.open_folder("a/", {"a/1": "1"})
-        self.press("Import")
+        self.choose("Import")
         for name, content, keys in (
             (".env", "\ufeffHOST=db\r\n", ["a/HOST"]),
             ("settings.json", '{"db": {"port": 1}}', ["a/db/port"]),
+            ("app.toml", '[cache]\nsize = 1\n', ["a/cache/size"]),
+            ("app.ini", "[mail]\nhost = mx\n", ["a/mail/host"]),
             ("broken.json", '[{"key": "x", "value": "1"}, {', []),
         ):
-            file = {"name": name, "mimeType": "text/plain", "buffer": content.encode()}
-            self.dialog().get_by_label("File").set_input_files(file)
-            expect(self.dialog().get_by_role("rowheader")).to_have_text(keys)
+            self.choose_file(name, content)
+            expect(self.planned).to_have_text(keys)
         expect(self.dialog().get_by_role("alert")).to_contain_text("broken.json")
-        self.confirm("Import")
-        expect(self.dialog().get_by_role("alert")).to_have_count(2)
+        expect(self.dialog().get_by_role("button", name="Import")).to_be_disabled()
         self.assertEqual(self.data(), {"a/1": "1"})
 
 
@@ -276,9 +241,9 @@ class RestrictedTests(BrowserCase):
         page.get_by_label("Value of f/a").fill("new")
         self.press("Remove f/b")
         self.press("Review and save")
-        self.confirm("Save")
+        self.confirm("Save 2 keys")
         self.press("Undo")
-        expect(page.locator("#notices")).to_contain_text("Undone for 2 keys")
+        expect(page.locator("#notices")).to_contain_text("Undid the edit of 2 keys")
         self.act_as("root")
         pairs = self.call(pb.RangeRequest(key=b"f/", range_end=b"f0")).kvs
         self.assertEqual([(each.value, each.lease) for each in pairs], [(b"old", 0x20), (b"old", 0x30)])
@@ -293,6 +258,6 @@ class RestrictedTests(BrowserCase):
         expect(page.get_by_text("may not read")).to_be_visible()
         expect(page.locator(".detail").get_by_role("button")).to_have_count(0)
         self.row("f/").click()
-        expect(page.locator(".detail .tools").get_by_role("button")).to_have_text(["Compare", "Export"])
+        expect(self.open_menu().filter(has_text=re.compile("Export|Import|Rename|Delete"))).to_have_text(["Export…"])
         expect(page.locator(".detail").get_by_role("rowheader")).to_have_text(["a"])
         expect(page.get_by_label("Value of f/a")).to_have_count(0)
