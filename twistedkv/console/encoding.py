@@ -49,6 +49,15 @@ def strings_of(parameters: Mapping[str, Any], name: str) -> list[str]:
     return [_checked(value, item, str) for item, value in _items_of(parameters, name)]
 
 
+def objects_of(parameters: Mapping[str, Any], name: str) -> list[dict[str, Any]]:
+    """Return a parameter that is a list of objects.
+
+    Raises:
+        RPCError: it is missing or something else.
+    """
+    return [_checked(value, item, dict) for item, value in _items_of(parameters, name)]
+
+
 def bytes_of(parameters: Mapping[str, Any], name: str, default: str | None = None) -> bytes:
     """Decode a parameter. Its default is encoded, too.
 

@@ -6,8 +6,7 @@ from collections.abc import Callable
 from math import inf
 from typing import Any, Final
 
-from twisted.internet.defer import Deferred
-
+from twistedkv.console.jobs.job import State
 from twistedkv.console.sessions import Session, Sessions
 from twistedkv.console.site import PATH, ConsoleSite
 from twistedkv.protocols.httpserver import HTTP1Server
@@ -17,6 +16,7 @@ from twistedkv.protocols.status import LogFailure
 from twistedkv.reactor import Reactor
 
 LOOPBACK: Final = "127.0.0.1"
+_LAST_TRANSACTION_S: Final = 3.0  # how long a console that stops waits for the transaction of a job
 
 
 class ConsoleServer:
@@ -61,7 +61,17 @@ class ConsoleServer:
     def _invite(self, once: bool) -> str:
         return f"http://{LOOPBACK}:{self.port}{PATH}?token={self._sessions.invite(self._session, once)}"
 
-    def stop(self) -> Deferred[None]:
-        """Close the port and all connections."""
+    async def stop(self) -> list[str]:
+        """Stop the jobs, and close the port and all connections. Returns a sentence for each job that was cut off."""
+        jobs = self._session.jobs
+        running = jobs.running()
         self._session.monitor.stop()
-        return self._http.stop()
+        jobs.stop_jobs()
+        limit = self._session.channel.reactor.callLater(_LAST_TRANSACTION_S, jobs.abort_jobs)
+        try:
+            await jobs.close()
+        finally:
+            if limit.active():
+                limit.cancel()
+        await self._http.stop()
+        return [job.describe_stop() for job in running if job.state is State.STOPPED]

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import secrets
-from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from enum import Enum
@@ -14,6 +13,8 @@ from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
 
 from twistedkv.client.transport.channel import Channel
+from twistedkv.console.jobs.ledger import Ledger
+from twistedkv.console.jobs.resources import Resources
 from twistedkv.console.monitor import ClusterMonitor
 from twistedkv.console.snapshots import SnapshotDownloads
 from twistedkv.errors import AuthFailedError, Code, KVError, RPCError, UserEmptyError
@@ -49,7 +50,8 @@ class Session:
             other members do not know the user.
         is_valid: returns false for a browser that has to sign in again.
         name: what the user calls the cluster; empty if it has no name.
-        stopped_jobs: the latest changes of many keys that a page has cancelled.
+        resources: for plans and receipts. All sessions of a console must get the same.
+        jobs: the plans that its pages have previewed, and the changes that they have made.
         monitor: samples the members as this user, so sessions do not share their samples.
         snapshots: sends snapshots to browsers.
     """
@@ -61,12 +63,14 @@ class Session:
     is_certified: bool = False
     is_valid: Callable[[Peer], bool] = lambda browser: True
     name: str = ""
+    resources: Resources = field(default_factory=Resources)
     has_ended: bool = field(default=False, init=False)
-    stopped_jobs: deque[int] = field(default_factory=lambda: deque(maxlen=20), init=False)
+    jobs: Ledger = field(init=False)
     monitor: ClusterMonitor = field(init=False)
     snapshots: SnapshotDownloads = field(init=False)
 
     def __post_init__(self) -> None:
+        self.jobs = Ledger(self.channel, self.resources)
         self.monitor = ClusterMonitor(self.channel)
         self.snapshots = SnapshotDownloads(self.channel)
 
@@ -124,6 +128,7 @@ class Sessions:
         self._used_s: dict[str, float] = {}  # when each was used last
         self._by_token: dict[str, Session] = {}
         self._single_use: set[str] = set()  # tokens
+        self._closing: set[Session] = set()  # they have ended, but their jobs have not
 
     def invite(self, session: Session, once: bool = False) -> str:
         """Return a token for a URL. Browsers that open it use ``session``.
@@ -189,10 +194,24 @@ class Sessions:
         if session is not None:
             del self._used_s[secret]
             if session not in (*self._by_secret.values(), *self._by_token.values()):
-                session.monitor.stop()
-                Deferred.fromCoroutine(session.channel.close())
+                Deferred.fromCoroutine(self._close(session))
+
+    async def _close(self, session: Session) -> None:
+        """A change that the user has confirmed is completed first."""
+        session.monitor.stop()
+        self._closing.add(session)
+        await session.jobs.close()
+        self._closing.discard(session)
+        await session.channel.close()
+
+    def stop_jobs(self) -> None:
+        """Let all jobs end after their current transactions, because their server is about to stop."""
+        for session in (*self._by_secret.values(), *self._closing):
+            session.jobs.stop_jobs()
 
     def end_all(self) -> None:
         """End all sessions, because their server stops."""
         for secret in list(self._by_secret):
             self.end(secret)
+        for session in list(self._closing):
+            session.jobs.abort_jobs()

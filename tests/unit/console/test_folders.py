@@ -1,4 +1,4 @@
-"""The table of a folder, and what changes many keys, with a server in memory."""
+"""The table of a folder, with a server in memory."""
 
 from base64 import b64decode, b64encode
 from random import Random
@@ -7,11 +7,8 @@ from twisted.python.failure import Failure
 
 from tests.support.memorycluster import MemoryClusterCase
 from twistedkv.client import methods
-from twistedkv.console.actions.copying import copy_keys, delete_level
 from twistedkv.console.actions.folders import read_table, read_timeline
-from twistedkv.console.actions.restoring import import_file, restore_keys, undo
-from twistedkv.console.sessions import ReadOnlyError, Session
-from twistedkv.errors import RPCError
+from twistedkv.console.sessions import Session
 from twistedkv.pb import rpc_pb2 as pb
 
 
@@ -58,9 +55,6 @@ class FolderTests(MemoryClusterCase):
             self.failureResultOf(running).raiseException()
         return self.successResultOf(running)
 
-    def undo(self, lines):
-        return self.lines(undo, steps=[each["step"] for each in lines if each.get("step")])[-1]
-
     def test_orders(self):
         """The rows are the first of all keys that match, in each order and direction, however many there are."""
         dice = Random(1)
@@ -99,73 +93,3 @@ class FolderTests(MemoryClusterCase):
         self.ask(methods.COMPACT, pb.CompactionRequest(revision=revisions[1]))
         line = self.run_now(read_timeline(self.session, {"prefix": ""}))
         self.assertEqual([line["oldest"], line["newest"]], revisions[1:])
-
-    def test_large_revert_and_its_undo(self):
-        """The preview counts the transactions of a revert, and all of them can be undone."""
-        old = {f"a/{number}": "old" for number in range(300)}
-        sides = {"prefix": "a/", "otherPrefix": "a/", "otherRevision": self.write(old)}
-        self.write(dict.fromkeys(list(old)[:200]) | {"a/299": "new", "a/later": "new"})
-        new = self.data()
-        plan = self.lines(restore_keys, isPreview=True, **sides)[-1]
-        self.assertEqual([plan[each] for each in ("created", "changed", "deleted", "transactions")], [200, 1, 1, 2])
-        self.assertEqual(self.data(), new)
-        lines = self.lines(restore_keys, seen=plan["seen"], **sides)
-        self.assertEqual(self.data(), old)
-        self.assertEqual(self.undo(lines), {"done": 202, "kept": 0, "skipped": 0})
-        self.assertEqual(self.data(), new)
-
-    def test_change_after_the_preview(self):
-        """What was written after the preview is not overwritten."""
-        sides = {"prefix": "", "otherPrefix": "", "otherRevision": self.write({"a": "1"})}
-        self.write({"a": "2"})
-        plan = self.lines(restore_keys, isPreview=True, **sides)[-1]
-        self.write({"a": "3"})
-        self.assertRaises(RPCError, self.lines, restore_keys, seen=plan["seen"], **sides)
-        self.assertEqual(self.data(), {"a": "3"})
-
-    def test_copy_across(self):
-        """A copy keeps the leases of the target, and deletes only keys that are named."""
-        for lease in (7, 8):
-            self.ask(methods.LEASE_GRANT, pb.LeaseGrantRequest(ID=lease, TTL=100))
-        self.write({"s/both": "s", "s/new": "s"}, lease=7)
-        self.write({"p/both": "p", "p/own": "p"}, lease=8)
-        sides = {"prefix": "p/", "otherPrefix": "s/", "otherRevision": 0}
-        self.lines(restore_keys, **sides)
-        self.assertEqual(self.data("lease"), {"p/both": 8, "p/new": 0, "p/own": 8, "s/both": 7, "s/new": 7})
-        self.lines(restore_keys, names=[encoded("own")], **sides)
-        self.assertEqual(self.data(), dict.fromkeys(["p/both", "p/new", "s/both", "s/new"], "s"))
-
-    def test_undo_leaves_later_changes(self):
-        """Undoing a deletion skips keys that were written since or have lost their lease, and no other key returns."""
-        self.ask(methods.LEASE_GRANT, pb.LeaseGrantRequest(ID=7, TTL=100))
-        self.write({"a/1": "old", "a/2": "old", "a/3": "old"})
-        self.write({"a/2": None})
-        self.write({"a/leased": "old"}, lease=7)
-        lines = self.lines(delete_level, prefix="a/")
-        self.write({"a/3": "theirs"})
-        self.ask(methods.LEASE_REVOKE, pb.LeaseRevokeRequest(ID=7))
-        self.assertEqual(self.undo(lines), {"done": 1, "kept": 1, "skipped": 1})
-        self.assertEqual(self.data(), {"a/1": "old", "a/3": "theirs"})
-
-    def test_undo_rename(self):
-        """Undoing a rename restores the old names and deletes the new ones."""
-        pairs = {f"a/{number}": str(number) for number in range(120)}
-        self.write(pairs)
-        self.undo(self.lines(copy_keys, **{"from": "a/", "to": "b/"}, isLevel=True, moves=True))
-        self.assertEqual(self.data(), pairs)
-
-    def test_undo_keeps_what_others_need(self):
-        """A renamed key stays if its old name is in use again, or if somebody has written it anew with a lease."""
-        self.ask(methods.LEASE_GRANT, pb.LeaseGrantRequest(ID=7, TTL=100))
-        self.write({"a/1": "one", "a/2": "two", "a/3": "three"})
-        lines = self.lines(copy_keys, **{"from": "a/", "to": "b/"}, isLevel=True, moves=True)
-        self.write({"a/1": "theirs"})
-        self.write({"b/2": "two"}, lease=7)
-        self.undo(lines)
-        self.assertEqual(self.data(), {"a/1": "theirs", "b/1": "one", "a/2": "two", "b/2": "two", "a/3": "three"})
-
-    def test_read_only(self):
-        """A read-only console refuses all that changes keys."""
-        self.session.is_read_only = True
-        for stream in (restore_keys, undo, import_file):
-            self.assertRaises(ReadOnlyError, self.lines, stream)

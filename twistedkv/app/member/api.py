@@ -69,6 +69,7 @@ class ClientPortsService(Service):
         self._statistics = statistics
         self._audit = audit
         self._end_sessions: Callable[[], None] = lambda: None  # of the console, which sample the members
+        self._stop_jobs: Callable[[], None] = lambda: None  # of the console
         self._threads = patient_threads()
         self._passwords = Passwords(partial(platform.in_thread, pool=self._threads), config.bcrypt_cost)
         self._access = AccessControl(
@@ -123,6 +124,7 @@ class ClientPortsService(Service):
         """Close the ports. The Deferred fires when the open calls have ended, or were aborted after a second."""
         super().stopService()
         self._rest.end_polls()
+        self._stop_jobs()
         return self.ports.stop().addCallback(self._drained)
 
     def _drained(self, _: object) -> None:
@@ -157,4 +159,5 @@ class ClientPortsService(Service):
         login = MemberLogin(config.name, reactor, self._access, self.ports.accept, tls_for_other_members(config))
         sessions = Sessions(reactor)
         self._end_sessions = sessions.end_all
+        self._stop_jobs = sessions.stop_jobs
         return ConsoleSite(sessions, self._member.host.wall_s, log_failure, login=login)

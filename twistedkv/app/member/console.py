@@ -14,6 +14,7 @@ from twistedkv.app.member.client import own_endpoint
 from twistedkv.client import methods
 from twistedkv.client.transport.channel import Channel
 from twistedkv.console.attempts import AttemptLimiter
+from twistedkv.console.jobs.resources import Resources
 from twistedkv.console.sessions import LoginMethod, Session
 from twistedkv.errors import AuthFailedError, AuthNotEnabledError, Code, KVError, RPCError
 from twistedkv.pb.rpc_pb2 import AuthStatusRequest
@@ -49,6 +50,7 @@ class MemberLogin:
         self._accept = accept
         self._tls = tls
         self._limiter = AttemptLimiter(reactor)
+        self._resources = Resources()
 
     def needs(self, peer: Peer) -> LoginMethod:
         """See :class:`~twistedkv.console.sessions.Login`."""
@@ -82,7 +84,7 @@ class MemberLogin:
             """If authentication is disabled later, a password does not open what a certificate protects."""
             return self._access.enabled or not browser.lacks_certificate
 
-        return Session(channel, user, has_password=True, is_valid=is_valid)
+        return Session(channel, user, has_password=True, is_valid=is_valid, resources=self._resources)
 
     def _session_without_password(self, peer: Peer) -> Session:
         """A session for the user that the browser's certificate names, or for everybody."""
@@ -95,7 +97,8 @@ class MemberLogin:
             """A browser whose certificate was revoked could connect without it."""
             return self.needs(browser) is LoginMethod.NONE and self._user_of(browser) == name
 
-        return Session(self._channel(peer, tls, certified=name), name, is_certified=bool(name), is_valid=is_valid)
+        channel = self._channel(peer, tls, certified=name)
+        return Session(channel, name, is_certified=bool(name), is_valid=is_valid, resources=self._resources)
 
     def _user_of(self, peer: Peer) -> str:
         """The user that the browser's certificate names."""

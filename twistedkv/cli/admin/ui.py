@@ -76,4 +76,5 @@ async def ui(channel: Channel, port: int, no_open: bool, read_only: bool) -> Non
             Thread(target=webbrowser.open, args=[server.url_for_browser()], daemon=True).start()
         await Deferred()  # until Ctrl-C cancels it
     finally:
-        await server.stop()
+        for warning in await server.stop():
+            click.echo(warning, err=True)

@@ -86,12 +86,17 @@ async def matching_keys(
     words, done = words_of(text), 0
     async with aclosing(side_by_side(left, right)) as keys:
         async for each in keys:
-            if not words or matches(words, each.key, *(pair.value for pair in (each.left, each.right) if pair)):
+            if not words or is_shown(words, each):
                 yield each
             done += 1
             if done % _PAUSE_KEYS == 0:
                 yield {"done": done, "of": max(left.count, right.count if right else 0, done)}
                 await deferLater(channel.reactor, _PAUSE_S)
+
+
+def is_shown(words: list[str], each: Difference) -> bool:
+    """Whether a key passes the table's filter."""
+    return matches(words, each.key, *(pair.value for pair in (each.left, each.right) if pair))
 
 
 def row_of(each: Difference) -> dict[str, Any]:

@@ -8,7 +8,6 @@ JSON API.
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
-from contextlib import aclosing
 from typing import Any, Final
 
 import twistedkv
@@ -16,20 +15,18 @@ from twistedkv.console.actions import (
     changes,
     cluster,
     coordination,
-    copying,
+    exporting,
     folders,
     history,
     latest,
     levels,
-    restoring,
     search,
     services,
     users,
     v2,
 )
-from twistedkv.console.encoding import number_of
+from twistedkv.console.actions.plans import following, requests
 from twistedkv.console.sessions import Session
-from twistedkv.errors import Code, RPCError
 
 
 async def describe_session(session: Session, parameters: Mapping[str, Any]) -> object:
@@ -49,25 +46,6 @@ Action = Callable[[Session, Parameters], Awaitable[object]]
 Stream = Callable[[Session, Parameters], AsyncGenerator[object, None]]
 
 
-async def stop_job(session: Session, parameters: Mapping[str, Any]) -> None:
-    """End the stream that has the same ``job`` after its current transaction.
-
-    A page that hung up instead would not learn of that transaction, and could not undo it.
-    """
-    session.stopped_jobs.append(number_of(parameters, "job"))
-
-
-def _stoppable(stream: Stream) -> Stream:
-    async def lines(session: Session, parameters: Parameters) -> AsyncGenerator[object, None]:
-        async with aclosing(stream(session, parameters)) as values:
-            async for each in values:
-                yield each
-                if parameters.get("job") in session.stopped_jobs:
-                    raise RPCError(Code.CANCELLED, "the change was cancelled")
-
-    return lines
-
-
 ACTIONS: Final[Mapping[str, Action]] = {
     "access": users.check_access,
     "add-member": cluster.add_member,
@@ -81,6 +59,7 @@ ACTIONS: Final[Mapping[str, Action]] = {
     "leases": coordination.read_leases,
     "leases-left": coordination.read_times_left,
     "level": levels.open_level,
+    "made-changes": following.list_jobs,
     "move-leader": cluster.move_leader,
     "rehearse-restore": cluster.rehearse_restore,
     "promote-member": cluster.promote_member,
@@ -91,25 +70,29 @@ ACTIONS: Final[Mapping[str, Action]] = {
     "service-changes": services.read_service_changes,
     "services": services.read_services,
     "session": describe_session,
-    "stop": stop_job,
+    "stop": following.stop_job,
     "timeline": folders.read_timeline,
     "times": history.read_times,
     "users": users.list_users,
     "v2": v2.call_v2,
 }
 STREAMS: Final[Mapping[str, Stream]] = {
+    "apply": following.apply_plan,
+    "bring-back": requests.bring_back,
     "changes": changes.watch_changes,
     "cluster": cluster.follow_cluster,
-    "copy": _stoppable(copying.copy_keys),
+    "copy": requests.copy_keys,
     "defragment": cluster.defragment,
-    "delete-level": _stoppable(copying.delete_level),
-    "export": restoring.export_file,
+    "delete-level": requests.delete_level,
+    "edit": requests.save_edits,
+    "export": exporting.export_file,
     "history": history.read_history,
-    "import": _stoppable(restoring.import_file),
-    "restore": _stoppable(restoring.restore_keys),
+    "import": requests.import_file,
+    "job": following.follow_job,
+    "restore": requests.restore_keys,
     "search": search.search_keys,
     "sizes": levels.measure_levels,
     "snapshot": cluster.save_snapshot,
     "table": folders.read_table,
-    "undo": restoring.undo,
+    "undo": requests.undo_job,
 }

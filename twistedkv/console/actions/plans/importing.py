@@ -1,0 +1,99 @@
+"""Reads a file that a page has sent, and gives its keys their names in the open folder."""
+
+from __future__ import annotations
+
+import io
+from collections.abc import AsyncGenerator, Callable, Iterator, Sequence
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, Final
+
+from twistedkv.console.sessions import Session
+from twistedkv.errors import Code, RPCError
+from twistedkv.keyspace.records import RecordError, read_records
+from twistedkv.pb.kv_pb2 import KeyValue
+
+_BATCH_RECORDS: Final = 1000  # that are parsed at a time; a thread cannot be cancelled
+_BATCH_BYTES: Final = 1 << 20
+_RECORD_OVERHEAD_BYTES: Final = 600  # what Python needs for a record, besides its name and value
+
+
+@dataclass(frozen=True, slots=True)
+class Upload:
+    """A file, and where its keys go.
+
+    Attributes:
+        source: only keys with this prefix are imported, and ``target`` replaces it.
+        nested: see :func:`~twistedkv.keyspace.records.read_records`.
+    """
+
+    name: str
+    content: bytes
+    source: bytes
+    target: bytes
+    nested: str | None
+
+    def key_for(self, name: bytes) -> bytes:
+        """The key for a name in the file.
+
+        If the target is a folder, no slash is doubled. A name that already begins with that folder, as those in its
+        export do, does not get it twice, unless the user has said which prefix to replace.
+        """
+        rest = name.removeprefix(self.source)
+        if not self.target.endswith(b"/"):
+            return self.target + rest
+        if self.source:
+            return self.target + (rest if self.source.endswith(b"/") else rest.removeprefix(b"/"))
+        return self.target + rest.removeprefix(b"/").removeprefix(self.target.removeprefix(b"/"))
+
+
+async def read_upload(
+    session: Session, upload: Upload, reserve: Callable[[int], None]
+) -> AsyncGenerator[Sequence[KeyValue], None]:
+    """The records of a file with their new names, in batches. They are parsed in a thread.
+
+    Args:
+        reserve: gets the memory that each batch needs. A small YAML file can stand for a lot of data.
+    """
+    reserve(len(upload.content))
+    next_batch = partial(_next_batch, _records(upload))
+    while True:
+        try:
+            batch = await session.resources.in_thread(session.channel.reactor, next_batch)
+        except RecordError as error:
+            raise RPCError(Code.INVALID_ARGUMENT, f"cannot import {upload.name}: {error}") from None
+        if not batch:
+            return
+        reserve(sum(map(_size_of, batch)))
+        yield batch
+
+
+def _records(upload: Upload) -> Iterator[KeyValue]:
+    file: Any = io.BufferedReader(io.BytesIO(upload.content))
+    names: dict[bytes, bytes] = {}  # in the file, by key
+    for record in read_records(file, upload.name, upload.nested):
+        name = record.key
+        if not name.startswith(upload.source):
+            continue
+        key = upload.key_for(name)
+        if not key:
+            raise RecordError("the name of a key would be empty; enter a prefix for the keys")
+        if names.setdefault(key, name) != name:  # one of the two values would be lost unseen
+            one, other, both = (each.decode(errors="backslashreplace") for each in (names[key], name, key))
+            raise RecordError(f"both {one} and {other} would become {both}; enter the prefix that is to be replaced")
+        record.key = key
+        yield record
+
+
+def _next_batch(records: Iterator[KeyValue]) -> list[KeyValue]:
+    batch, size_bytes = [], 0
+    for record in records:
+        batch.append(record)
+        size_bytes += _size_of(record)
+        if len(batch) == _BATCH_RECORDS or size_bytes >= _BATCH_BYTES:
+            break
+    return batch
+
+
+def _size_of(record: KeyValue) -> int:
+    return len(record.key) + len(record.value) + _RECORD_OVERHEAD_BYTES

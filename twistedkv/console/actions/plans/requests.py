@@ -1,0 +1,120 @@
+"""A stream for each kind of change.
+
+Each yields its progress while it reads. With ``isPreview``, it ends with the plan and changes nothing. Otherwise it
+applies the plan at once, and yields the states of the job.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator, Mapping
+from typing import Any
+
+from twistedkv.console.actions.folders import is_shown
+from twistedkv.console.actions.plans.importing import Upload, read_upload
+from twistedkv.console.actions.plans.planning import Past, Planning
+from twistedkv.console.actions.words import words_of
+from twistedkv.console.encoding import bytes_list_of, bytes_of, number_of, objects_of, parameter_of
+from twistedkv.console.jobs.job import Kind, Subject
+from twistedkv.console.sessions import Session
+from twistedkv.errors import Code, RPCError
+from twistedkv.keyspace.plans import kinds
+from twistedkv.keyspace.plans.kinds import EVERYTHING, ONLY_THE_KEY, Choice, Edit
+
+Lines = AsyncGenerator[object, None]
+
+
+def restore_keys(session: Session, parameters: Mapping[str, Any]) -> Lines:
+    """Revert the keys below ``prefix`` to ``otherRevision``, or copy those below another ``otherPrefix`` over them."""
+    planning = Planning(session, parameters)
+    prefix, other = bytes_of(parameters, "prefix"), bytes_of(parameters, "otherPrefix")
+    revision, choice = number_of(parameters, "otherRevision"), _choice_of(parameters)
+    if other == prefix:
+        past = _past_of(revision, prefix, choice)
+        return planning.lines(
+            Subject(Kind.REVERT), lambda each: kinds.plan_revert(each, prefix, revision, choice), past
+        )
+    if revision:
+        raise RPCError(Code.INVALID_ARGUMENT, "keys can be copied from another folder only as they are now")
+    return planning.lines(Subject(Kind.COPY), lambda each: kinds.plan_copy_over(each, other, prefix, choice))
+
+
+def bring_back(session: Session, parameters: Mapping[str, Any]) -> Lines:
+    """Create the keys below ``prefix`` that existed at ``revision``, and are missing now."""
+    planning = Planning(session, parameters)
+    prefix, revision, choice = bytes_of(parameters, "prefix"), number_of(parameters, "revision"), _choice_of(parameters)
+    subject, past = Subject(Kind.BRING_BACK), _past_of(revision, prefix, choice)
+    return planning.lines(subject, lambda each: kinds.plan_bring_back(each, prefix, revision, choice), past)
+
+
+def import_file(session: Session, parameters: Mapping[str, Any]) -> Lines:
+    """Import the ``content`` of the file ``name``. :class:`Upload` explains ``from``, ``to`` and ``nested``."""
+    planning = Planning(session, parameters)
+    upload = Upload(
+        name=parameter_of(parameters, "name", str),
+        content=bytes_of(parameters, "content"),
+        source=bytes_of(parameters, "from"),
+        target=bytes_of(parameters, "to"),
+        nested=parameter_of(parameters, "nested", str, "") or None,
+    )
+    batches = read_upload(session, upload, planning.reserve)
+    return planning.lines(Subject(Kind.IMPORT), lambda each: kinds.plan_import(each, batches))
+
+
+def copy_keys(session: Session, parameters: Mapping[str, Any]) -> Lines:
+    """Copy the key ``from`` to ``to``, or with ``isLevel`` all keys with that prefix. ``moves`` renames them."""
+    planning = Planning(session, parameters)
+    source, target = bytes_of(parameters, "from"), bytes_of(parameters, "to")
+    choice = EVERYTHING if parameter_of(parameters, "isLevel", bool, default=False) else ONLY_THE_KEY
+    moves = parameter_of(parameters, "moves", bool, default=False)
+    if not target:
+        raise RPCError(Code.INVALID_ARGUMENT, "the new name is empty")
+    subject = Subject(Kind.RENAME if moves else Kind.COPY)
+    return planning.lines(subject, lambda each: kinds.plan_copy(each, source, target, choice, moves=moves))
+
+
+def delete_level(session: Session, parameters: Mapping[str, Any]) -> Lines:
+    """Delete all keys with ``prefix``."""
+    planning = Planning(session, parameters)
+    prefix = bytes_of(parameters, "prefix")
+    return planning.lines(Subject(Kind.DELETE), lambda each: kinds.plan_delete(each, prefix))
+
+
+def save_edits(session: Session, parameters: Mapping[str, Any]) -> Lines:
+    """Save ``edits``. Each has a ``name``, a ``value`` or null to delete the key, and maybe ``seen`` and ``lease``."""
+    planning = Planning(session, parameters)
+    edits = {bytes_of(each, "name"): _edit_of(each) for each in objects_of(parameters, "edits")}
+    if b"" in edits:
+        raise RPCError(Code.INVALID_ARGUMENT, "the name of a key is empty")
+    kind = Kind.DELETE if all(each.value is None for each in edits.values()) else Kind.SAVE
+    return planning.lines(Subject(kind), lambda each: kinds.plan_edits(each, edits))
+
+
+def undo_job(session: Session, parameters: Mapping[str, Any]) -> Lines:
+    """Take back a ``job`` as far as it has got. The undo of an undo is a redo."""
+    planning = Planning(session, parameters)
+    job = session.jobs.find(parameter_of(parameters, "job", str))
+    receipt = session.jobs.receipt_of(job)
+    subject = Subject(job.subject.kind, undone=job.subject.undone + 1, undoes=job.id)
+    past = Past(receipt.revision, next(iter(receipt.written), job.place))
+    return planning.lines(subject, lambda each: kinds.plan_undo(each, receipt), past)
+
+
+def _choice_of(parameters: Mapping[str, Any]) -> Choice:
+    """The keys with ``names``, without the prefix, or else those that the table shows for ``filter``."""
+    if "names" in parameters:
+        return Choice(names=bytes_list_of(parameters, "names"))
+    words = words_of(bytes_of(parameters, "filter", ""))
+    return Choice(accepts=lambda each: is_shown(words, each)) if words else EVERYTHING
+
+
+def _past_of(revision: int, prefix: bytes, choice: Choice) -> Past:
+    return Past(revision, prefix + choice.names[0] if choice.names else prefix)
+
+
+def _edit_of(fields: Mapping[str, Any]) -> Edit:
+    is_deletion = fields.get("value", "") is None  # a value that is merely missing must not delete the key
+    return Edit(
+        value=None if is_deletion else bytes_of(fields, "value"),
+        seen=number_of(fields, "seen") if "seen" in fields else None,
+        lease=number_of(fields, "lease") if fields.get("lease") else 0,
+    )

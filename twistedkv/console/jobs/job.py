@@ -1,0 +1,176 @@
+"""Applies one plan, and knows how far it has got."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import aclosing
+from dataclasses import dataclass
+from enum import StrEnum
+from typing import Final
+
+from twisted.internet.defer import CancelledError, Deferred
+from twisted.logger import Logger
+
+from twistedkv.client.transport.channel import Channel
+from twistedkv.console.outages import describe_failure
+from twistedkv.errors import KVError
+from twistedkv.keyspace.plans.applying import Application, Receipt
+from twistedkv.keyspace.plans.plan import Plan
+
+CONSOLE_STOPPED: Final = "the console was stopped"
+_ABORTED: Final = f"{CONSOLE_STOPPED} before the cluster had answered, so one more transaction may have been applied"
+_FAILED: Final = "the console has failed; see its log"
+
+_log = Logger()
+
+
+class Kind(StrEnum):
+    """What the user has asked for."""
+
+    REVERT = "revert"
+    BRING_BACK = "bring-back"
+    COPY = "copy"
+    RENAME = "rename"
+    DELETE = "delete"
+    IMPORT = "import"
+    SAVE = "save"
+
+
+@dataclass(frozen=True, slots=True)
+class Subject:
+    """What a plan or a job is called.
+
+    Attributes:
+        undone: 0 for the change itself, 1 for its undo, 2 for the redo, and so on.
+        undoes: the ID of the job that it takes back.
+    """
+
+    kind: Kind
+    undone: int = 0
+    undoes: str = ""
+
+
+class State(StrEnum):
+    """A job begins as running, and then moves once."""
+
+    RUNNING = "running"
+    DONE = "done"
+    STOPPED = "stopped"
+
+
+class Signal:
+    """Wakes all that wait for news."""
+
+    def __init__(self) -> None:
+        self._waiting: list[Deferred[None]] = []
+
+    def wait(self) -> Deferred[None]:
+        """Fires at the next :meth:`notify`."""
+        waiting: Deferred[None] = Deferred(self._forget)
+        self._waiting.append(waiting)
+        return waiting
+
+    def notify(self) -> None:
+        """There is news."""
+        waiting, self._waiting = self._waiting, []
+        for each in waiting:
+            each.callback(None)
+
+    def _forget(self, waiting: Deferred[None]) -> None:
+        if waiting in self._waiting:
+            self._waiting.remove(waiting)
+
+
+class Job:
+    """A plan that is being applied, or has been. It does not keep the plan after it has ended.
+
+    Attributes:
+        id: that of its plan.
+        done, count: the number of keys that it has changed, and that the plan changes.
+        problem: why it has stopped; empty if the user has stopped it.
+        revision_before, last_revision: of its plan, and of its last transaction.
+        receipt: for the undo; None while it runs, and after the receipt was evicted.
+        changed_s: when it last made progress.
+        progress: notified after each transaction, and at the end.
+    """
+
+    def __init__(self, channel: Channel, plan_id: str, subject: Subject, plan: Plan) -> None:
+        self._channel = channel
+        self.id = plan_id
+        self.subject = subject
+        self.place = plan.place
+        self.omitted = plan.omitted
+        self.count = plan.count
+        self.revision_before = plan.revision
+        self.state = State.RUNNING
+        self.problem = ""
+        self.done = 0
+        self.last_revision = 0
+        self.receipt: Receipt | None = None
+        self.changed_s = channel.reactor.seconds()
+        self.progress = Signal()
+        self._should_stop = False
+        self._running: Deferred[None] | None = None
+
+    def start(self, plan: Plan, on_ended: Callable[[Job], None]) -> None:
+        """Apply the plan. Each call to the cluster has a time limit, so the job ends even if the cluster is down."""
+        self._running = Deferred.fromCoroutine(self._run(Application(self._channel, plan), on_ended))
+
+    def stop(self, problem: str = "") -> None:
+        """Stop after the current transaction."""
+        if self.state is State.RUNNING and not self._should_stop:
+            self._should_stop = True
+            self.problem = problem
+
+    def abort(self) -> None:
+        """Stop without waiting for the cluster's answer."""
+        if self._running is not None:
+            self._running.cancel()
+
+    def drop_receipt(self) -> None:
+        """Free the job's memory. It cannot be undone any more."""
+        self.receipt = None
+        for each in self.omitted.values():
+            each.keys.clear()
+
+    def describe_stop(self) -> str:
+        """How far a stopped job has got, and how to take it back without the console."""
+        name = "undo of the " * (self.subject.undone % 2) + self.subject.kind
+        place = f" in {self.place.decode(errors='backslashreplace')!r}" if self.place else ""
+        reason = self.problem or "the user has stopped it"
+        return (
+            f"The {name}{place} was cut off after {self.done:,} of {self.count:,} keys: {reason}. "
+            f"Repeat it, or use `tkv revert` to return to revision {self.revision_before}."
+        )
+
+    async def _run(self, application: Application, on_ended: Callable[[Job], None]) -> None:
+        try:
+            await self._apply(application)
+        except CancelledError:
+            self.problem = _ABORTED
+        except Exception:
+            _log.failure("a change of the console has failed")
+            self.problem = _FAILED
+        self._note(application)
+        self.receipt = application.receipt
+        self.state = State.DONE if self.done == self.count else State.STOPPED
+        if self.state is State.DONE:
+            self.problem = ""  # it was told to stop during its last transaction
+        on_ended(self)
+        self.progress.notify()
+
+    async def _apply(self, application: Application) -> None:
+        try:
+            async with aclosing(application.transactions()) as transactions:
+                async for _ in transactions:
+                    self._note(application)
+                    self.progress.notify()
+                    if self._should_stop:
+                        return
+        except KVError as error:
+            self.problem = await describe_failure(self._channel, error)
+
+    def _note(self, application: Application) -> None:
+        self.done = application.done
+        self.last_revision = application.receipt.last_revision
+        self.changed_s = self._channel.reactor.seconds()

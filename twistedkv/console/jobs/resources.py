@@ -1,0 +1,100 @@
+"""The memory and the threads that all sessions of a console share. A member may serve a thousand sessions."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final, TypeVar
+
+from twisted.internet.defer import Deferred, DeferredSemaphore
+from twisted.internet.threads import deferToThreadPool
+
+from twistedkv.errors import Code, KVError
+from twistedkv.keyspace.plans.planner import PlanTooLargeError
+from twistedkv.reactor import Reactor
+
+MAX_PLAN_BYTES: Final = 128_000_000  # of one plan
+MAX_PLANS_BYTES: Final = 192_000_000  # of all plans that are being made, previewed or applied
+MAX_RECEIPTS_BYTES: Final = MAX_PLAN_BYTES  # a receipt is smaller than its plan, so the latest one always fits
+_MAX_THREADS: Final = 2  # the reactor needs the other threads of its pool to resolve names
+
+T = TypeVar("T")
+
+
+class BusyError(KVError):
+    """Plans that are being made or applied have used up the memory."""
+
+    code, text = Code.RESOURCE_EXHAUSTED, "the console is busy with other large changes; try again when they have ended"
+
+
+class Budget:
+    """Memory that is given out in claims. To make room, it evicts the claims that have been idle for longest."""
+
+    def __init__(self, limit_bytes: int, claim_limit_bytes: int) -> None:
+        self._limit_bytes = limit_bytes
+        self._claim_limit_bytes = claim_limit_bytes
+        self._idle: dict[Claim, Callable[[], None]] = {}  # the oldest first
+        self.used_bytes = 0
+
+    def grow(self, claim: Claim, more_bytes: int) -> None:
+        """Add to a claim that is in use.
+
+        Raises:
+            PlanTooLargeError: the claim would exceed its own limit.
+            BusyError: claims that are in use leave no room.
+        """
+        if claim.size_bytes + more_bytes > self._claim_limit_bytes:
+            raise PlanTooLargeError
+        while self.used_bytes + more_bytes > self._limit_bytes:
+            if not self._idle:
+                raise BusyError
+            oldest, on_evicted = next(iter(self._idle.items()))
+            self.release(oldest)
+            on_evicted()
+        claim.size_bytes += more_bytes
+        self.used_bytes += more_bytes
+
+    def mark_idle(self, claim: Claim, on_evicted: Callable[[], None]) -> None:
+        """Let a claim be evicted. ``on_evicted`` must then drop what it stands for."""
+        self._idle[claim] = on_evicted
+
+    def mark_used(self, claim: Claim) -> None:
+        """Protect a claim from eviction again."""
+        self._idle.pop(claim, None)
+
+    def release(self, claim: Claim) -> None:
+        """Take back all of a claim's memory. This may be repeated."""
+        self.mark_used(claim)
+        self.used_bytes -= claim.size_bytes
+        claim.size_bytes = 0
+
+
+class Claim:
+    """The part of a :class:`Budget` that one plan or receipt uses."""
+
+    size_bytes = 0
+
+
+class Resources:
+    """What a console has for plans and receipts. They have separate budgets, so a preview never evicts a receipt."""
+
+    def __init__(
+        self,
+        plan_bytes: int = MAX_PLAN_BYTES,
+        plans_bytes: int = MAX_PLANS_BYTES,
+        receipts_bytes: int = MAX_RECEIPTS_BYTES,
+    ) -> None:
+        self.plans = Budget(plans_bytes, plan_bytes)
+        self.receipts = Budget(receipts_bytes, receipts_bytes)
+        self._threads = DeferredSemaphore(_MAX_THREADS)
+
+    async def in_thread(self, reactor: Reactor, work: Callable[[], T]) -> T:
+        """Run slow work beside the reactor. If the caller is cancelled, the thread counts until the work has ended."""
+
+        def release(outcome: object) -> object:
+            self._threads.release()
+            return outcome
+
+        await self._threads.acquire()
+        result: Deferred[T] = Deferred()
+        deferToThreadPool(reactor, reactor.getThreadPool(), work).addBoth(release).chainDeferred(result)
+        return await result
