@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Sequence
+from contextlib import aclosing
 from typing import Final
 
 from twistedkv.client.awaitable import Iteration
@@ -51,11 +52,18 @@ class RangeReader:
         self.revision = revision
         self.count = 0
 
+    @classmethod
+    def between(cls, channel: Channel, start: bytes, end: bytes, revision: int, keys_only: bool = False) -> RangeReader:
+        """A reader of the keys from ``start`` up to, but not including, ``end``. Its prefix is empty."""
+        reader = cls(channel, b"", revision, keys_only)
+        reader._next, reader._end = start or b"\0", end
+        return reader
+
     def __repr__(self) -> str:
         return f"<scan of {self.prefix.decode(errors='replace')!r}>"
 
     def __aiter__(self) -> Iteration[KeyValue]:
-        return Iteration(self._pairs())
+        return Iteration(self.pairs())
 
     def skip_past(self, prefix: bytes) -> None:
         """Skip the remaining keys that start with ``prefix``."""
@@ -81,13 +89,16 @@ class RangeReader:
             following = self._next = _after(response)
             yield response.kvs
             if self._can_stream and not self.is_done and self._next is following:
-                async for page in self._streamed():
-                    yield page
+                async with aclosing(self._streamed()) as pages:  # so that closing the reader cancels the stream
+                    async for page in pages:
+                        yield page
 
-    async def _pairs(self) -> AsyncGenerator[KeyValue, None]:
-        async for page in self.pages():
-            for pair in page:
-                yield pair
+    async def pairs(self) -> AsyncGenerator[KeyValue, None]:
+        """The contents of :meth:`pages`, one by one."""
+        async with aclosing(self.pages()) as pages:
+            async for page in pages:
+                for pair in page:
+                    yield pair
 
     async def _streamed(self) -> AsyncGenerator[Sequence[KeyValue], None]:
         """The remaining pages from one stream. Ends early if the caller skips keys, or if the stream fails."""

@@ -2,15 +2,29 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator
+import math
+import time
+from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from hashlib import blake2b
+from typing import Final, TypeVar
+
+from twisted.internet.task import deferLater
 
 from twistedkv.client import methods
+from twistedkv.client.kv.rangereader import RangeReader
 from twistedkv.client.transport.channel import Channel
-from twistedkv.errors import Code, LeaseNotFoundError, RPCError
-from twistedkv.keyspace.plans.plan import Plan
+from twistedkv.client.transport.retry import is_outage
+from twistedkv.errors import Code, CompactedError, KVError, LeaseNotFoundError, RPCError
+from twistedkv.keyspace.plans.outcome import Outcome
+from twistedkv.keyspace.plans.plan import ENTRY_BYTES, Plan, name_of
 from twistedkv.pb import rpc_pb2 as pb
+
+PATIENCE_S: Final = 30.0  # for a cluster that does not answer, such as during an election
+_PAUSE_S: Final = 0.5  # between two attempts
+
+T = TypeVar("T")
 
 
 class StoppedError(RPCError):
@@ -21,14 +35,23 @@ class StoppedError(RPCError):
         super().__init__(Code.ABORTED, f"{changed}: {reason} in the meantime")
 
 
+class UncertainError(RPCError):
+    """It is not known whether the last transaction was applied. The receipt has its keys, so an undo covers them."""
+
+    def __init__(self, done: int, count: int, doubtful: int, cause: KVError) -> None:
+        changed = f"{done:,} of {count:,} keys were changed, and perhaps {doubtful:,} more"
+        super().__init__(Code.UNAVAILABLE, f"{changed}: {cause}; repeat the change to see what is left")
+
+
 @dataclass(eq=False, slots=True)
 class Receipt:
     """What a plan has done so far. It has no values, because the history has them.
 
     Attributes:
-        revision: at which all these keys were as before the plan.
+        revision: at which these keys had their former values. Says nothing about the keys in ``created``.
         last_revision: of the last transaction.
-        written: the :func:`digest` of each key's new value; None if the key was deleted.
+        written: the :func:`digest` of each key's new value and lease; None if the key was deleted.
+        created: those of the keys that did not exist.
         partners: see :class:`Plan`.
     """
 
@@ -36,23 +59,47 @@ class Receipt:
     partners: dict[bytes, bytes]
     last_revision: int = 0
     written: dict[bytes, bytes | None] = field(default_factory=dict)
+    created: set[bytes] = field(default_factory=set)
+
+    @property
+    def size_bytes(self) -> int:
+        """About how much memory it takes."""
+        entries = len(self.written) + len(self.created) + len(self.partners)
+        return sum(map(len, self.written)) + sum(map(len, self.partners)) + entries * ENTRY_BYTES
 
 
-def digest(value: bytes) -> bytes:
-    """Stands for a value in a receipt."""
-    return blake2b(value, digest_size=12).digest()
+def digest(value: bytes, lease: int = 0) -> bytes:
+    """Stands for a value and its lease in a receipt."""
+    return blake2b(value, digest_size=12, salt=lease.to_bytes(8, signed=True)).digest()
+
+
+@dataclass(frozen=True, slots=True)
+class _Commit:
+    """A transaction that was applied.
+
+    Attributes:
+        deleted: the number of keys that each range had, by its start; empty if the response was lost.
+    """
+
+    revision: int
+    deleted: Mapping[bytes, int]
 
 
 class Application:
     """Applies a plan once.
 
+    Args:
+        keeps_receipt: False leaves the keys out of the receipt, so that the memory does not grow with them.
+
     Attributes:
-        done: the number of keys that were changed.
+        done: the number of keys that were changed. It lacks keys that somebody else has deleted first.
     """
 
-    def __init__(self, channel: Channel, plan: Plan) -> None:
+    def __init__(self, channel: Channel, plan: Plan, *, keeps_receipt: bool = True) -> None:
         self._channel = channel
         self._plan = plan
+        self._keeps_receipt = keeps_receipt
+        self._granted: dict[int, int] = {}  # leases, by the time at which they end
         self.done = 0
         self.receipt = Receipt(plan.revision, plan.partners)
 
@@ -61,29 +108,147 @@ class Application:
 
         Raises:
             StoppedError: a key or a lease has changed.
+            UncertainError: the cluster has stopped answering.
+            KVError: the server has refused a transaction, for example because the quota is full.
         """
-        plan = self._plan
-        if plan.parts:  # reconnects if the connection was lost during the preview; a change must not be repeated
-            first = plan.units.request(range(1)).compare[0]
-            await self._channel.unary(methods.RANGE, pb.RangeRequest(key=first.key, count_only=True))
+        plan, receipt = self._plan, self.receipt
+        if not plan.parts:
+            return
+        # If no server can be reached, this fails at once, and it is certain that nothing was changed.
+        probe = pb.RangeRequest(key=plan.units.request(range(1)).compare[0].key, count_only=True)
+        earlier = (await self._channel.unary(methods.RANGE, probe)).header.revision
         for part in plan.parts:
-            request = plan.units.request(part)
-            try:
-                response = await self._channel.unary(methods.TXN, request)
-            except LeaseNotFoundError:
-                raise StoppedError(self.done, plan.count, "a lease has ended") from None
-            if not response.succeeded:
-                raise StoppedError(self.done, plan.count, "somebody else has changed one of the keys")
-            self._record(part, request, response.header.revision)
+            request, runs = plan.units.request(part), plan.units.runs(part)
+            await self._grant_leases(request)
+            commit = await self._commit(request, runs, earlier)
+            if not receipt.last_revision:  # later than the preview, so that a compaction since then does no harm
+                receipt.revision = max(commit.revision - 1, plan.revision)
+            earlier = receipt.last_revision = commit.revision
+            self.done += len(request.success) - len(runs)
+            self._record(request)
+            await self._record_runs(runs, commit)
             yield
 
-    def _record(self, part: range, request: pb.TxnRequest, revision: int) -> None:
-        written = self.receipt.written
-        for operation in request.success:
+    async def _grant_leases(self, request: pb.TxnRequest) -> None:
+        """Give the keys that expire their leases. Keys that expire at the same time share one."""
+        ends_s = self._plan.ends_s
+        for put in (each.request_put for each in request.success if ends_s and each.request_put.key in ends_s):
+            now_s = time.monotonic()
+            end_s = max(ends_s[put.key], math.ceil(now_s) + 1)  # the time may have passed since the key was read
+            if end_s not in self._granted:
+                grant = pb.LeaseGrantRequest(TTL=math.ceil(end_s - now_s))
+                response = await self._patiently(partial(self._channel.unary, methods.LEASE_GRANT, grant))
+                self._granted[end_s] = response.ID
+            put.lease = self._granted[end_s]
+
+    async def _commit(self, request: pb.TxnRequest, runs: Mapping[bytes, Sequence[bytes]], earlier: int) -> _Commit:
+        """Apply a transaction exactly once."""
+        outcome = Outcome(self._channel, request, self._plan.revision)
+        try:
+            commit = await self._send(request)
+        except KVError as error:
+            if not _may_have_happened(error):
+                raise
+            try:
+                commit = await self._patiently(partial(self._send_again, request, outcome, earlier))
+            except KVError as cause:
+                self._record(request)
+                for run in runs.values():
+                    self._record_deleted(run)
+                doubtful = len(request.success) - len(runs) + sum(map(len, runs.values()))
+                raise UncertainError(self.done, self._plan.count, doubtful, cause) from None
+        if commit is None:
+            raise StoppedError(self.done, self._plan.count, await self._obstacle(request, outcome))
+        return commit
+
+    async def _send(self, request: pb.TxnRequest) -> _Commit | None:
+        """Returns None if a key or a lease has changed."""
+        try:
+            response = await self._channel.unary(methods.TXN, request)
+        except LeaseNotFoundError:
+            return None
+        if not response.succeeded:
+            return None
+        results = zip(request.compare, response.responses, strict=True)
+        deleted = {each.key: result.response_delete_range.deleted for each, result in results if each.range_end}
+        return _Commit(response.header.revision, deleted)
+
+    async def _send_again(self, request: pb.TxnRequest, outcome: Outcome, earlier: int) -> _Commit | None:
+        """After a lost response. The first request may still arrive, but the conditions let only one take effect."""
+        commit = None
+        revision = await outcome.applied_at(earlier)
+        if not revision:
+            commit = await self._send(request)
+            if commit is None or commit.deleted:  # the condition of a range is also true if the range is empty
+                revision = await outcome.applied_at(earlier)
+        return _Commit(revision, {}) if revision else commit
+
+    async def _obstacle(self, request: pb.TxnRequest, outcome: Outcome) -> str:
+        """Why a transaction was not applied."""
+        try:
+            key = await outcome.changed_key()
+            if key is not None:
+                return f"somebody else has changed {name_of(key)}"
+            leased = {each.request_put.lease: each.request_put.key for each in request.success}
+            for lease in filter(None, leased):
+                response = await self._channel.unary(methods.LEASE_TIME_TO_LIVE, pb.LeaseTimeToLiveRequest(ID=lease))
+                if response.TTL < 0:
+                    return f"the lease of {name_of(leased[lease])} has ended"
+        except KVError:
+            pass  # it matters more to say how far the plan has got
+        return "somebody else has changed one of the keys or leases"
+
+    def _record(self, request: pb.TxnRequest) -> None:
+        """Add the keys to the receipt, except those of ranges."""
+        if not self._keeps_receipt:
+            return
+        for condition, operation in zip(request.compare, request.success, strict=True):
+            key = condition.key
             if operation.HasField("request_put"):
-                written[operation.request_put.key] = digest(operation.request_put.value)
-            elif not operation.request_delete_range.range_end:
-                written[operation.request_delete_range.key] = None
-        written.update(dict.fromkeys(self._plan.units.runs(part)))
-        self.done = len(written)
-        self.receipt.last_revision = revision
+                put = operation.request_put
+                lease = self._plan.kept_leases[key] if put.ignore_lease else put.lease
+                self.receipt.written[key] = digest(put.value, lease)
+                if not condition.mod_revision:
+                    self.receipt.created.add(key)
+            elif not condition.range_end:
+                self.receipt.written[key] = None
+
+    def _record_deleted(self, keys: Sequence[bytes]) -> None:
+        if self._keeps_receipt:
+            self.receipt.written.update(dict.fromkeys(keys))
+
+    async def _record_runs(self, runs: Mapping[bytes, Sequence[bytes]], commit: _Commit) -> None:
+        """Leave out the keys that somebody else has deleted first. An undo would bring back a released lock."""
+        for start, run in runs.items():
+            keys, count = run, commit.deleted.get(start)
+            if count == 0:
+                continue
+            if count != len(run):
+                try:
+                    keys = await self._patiently(partial(self._keys_of, run, commit.revision - 1))
+                except KVError as error:
+                    if not isinstance(error, CompactedError) and not is_outage(error):
+                        raise
+            self.done += count or len(keys)
+            self._record_deleted(keys)
+
+    async def _keys_of(self, run: Sequence[bytes], revision: int) -> list[bytes]:
+        reader = RangeReader.between(self._channel, run[0], run[-1] + b"\0", revision, keys_only=True)
+        return [pair.key async for pair in reader.pairs()]
+
+    async def _patiently(self, attempt: Callable[[], Awaitable[T]]) -> T:
+        """Repeat an attempt while the cluster does not answer, for :data:`PATIENCE_S`."""
+        reactor = self._channel.reactor
+        until_s = reactor.seconds() + PATIENCE_S
+        while True:
+            try:
+                return await attempt()
+            except KVError as error:
+                if not is_outage(error) or reactor.seconds() >= until_s:
+                    raise
+            await deferLater(reactor, _PAUSE_S)
+
+
+def _may_have_happened(error: KVError) -> bool:
+    """Whether the error is something else than the server's refusal."""
+    return error.code in (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED, Code.CANCELLED, Code.INTERNAL, Code.UNKNOWN)

@@ -1,20 +1,25 @@
-"""The plan for each kind of change. These functions only read."""
+"""The plan for each kind of change. These functions change nothing."""
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterable, Callable, Mapping, Sequence
+import marshal
+from collections.abc import AsyncGenerator, AsyncIterable, Callable, Mapping, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass, replace
+from itertools import islice
 from typing import Final
 
 from twistedkv.client.kv.rangereader import RangeReader
-from twistedkv.keyspace.comparing import Difference, read_keys, side_by_side
+from twistedkv.errors import Code, PermissionDeniedError, RPCError
+from twistedkv.keyspace.comparing import Difference, side_by_side
+from twistedkv.keyspace.plans.access import Found
 from twistedkv.keyspace.plans.applying import Receipt, StoppedError, digest
-from twistedkv.keyspace.plans.plan import Change, Plan, Reason
+from twistedkv.keyspace.plans.plan import Change, Expiring, Plan, Reason, name_of
 from twistedkv.keyspace.plans.planner import Planner
+from twistedkv.keyspace.plans.units import Spool
 from twistedkv.pb.kv_pb2 import KeyValue
 
-_BATCH_KEYS: Final = 2000  # that are read at a time by their names
+_IMPORT_KEYS: Final = 5000  # that are compared at a time
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,60 +56,78 @@ class Edit:
 
 async def plan_revert(planner: Planner, prefix: bytes, revision: int, choice: Choice = EVERYTHING) -> Plan:
     """Give keys the values that they had at a revision, and delete those that were created since."""
-    async for each in _sides(planner, prefix, prefix, revision, choice):
-        await planner.set(prefix + each.key, each.left, each.right, is_own_lease=True)
+    async with aclosing(_sides(planner, prefix, prefix, revision, choice)) as sides:
+        async for each in sides:
+            await planner.set(prefix + each.key, each.left, each.right, is_own_lease=True)
     return await planner.finish()
 
 
 async def plan_bring_back(planner: Planner, prefix: bytes, revision: int, choice: Choice = EVERYTHING) -> Plan:
     """Create the keys that existed at a revision, and are missing now. Other keys stay as they are."""
-    async for each in _sides(planner, prefix, prefix, revision, choice):
-        if each.left is None:
-            await planner.set(prefix + each.key, None, each.right, is_own_lease=True)
+    async with aclosing(_sides(planner, prefix, prefix, revision, choice)) as sides:
+        async for each in sides:
+            if each.left is None:
+                await planner.set(prefix + each.key, None, each.right, is_own_lease=True)
     return await planner.finish()
 
 
 async def plan_copy_over(planner: Planner, source: bytes, target: bytes, choice: Choice = EVERYTHING) -> Plan:
     """Give the keys below ``target`` the values of those below ``source``. Only keys that are named are deleted."""
-    async for each in _sides(planner, target, source, 0, choice):
-        if target + each.key and (each.right is not None or choice.names is not None):
-            await planner.set(target + each.key, each.left, each.right, is_own_lease=False)
+    async with aclosing(_sides(planner, target, source, 0, choice)) as sides:
+        async for each in sides:
+            if target + each.key and (each.right is not None or choice.names is not None):
+                await planner.set(target + each.key, each.left, each.right, is_own_lease=False)
     return await planner.finish()
 
 
 async def plan_copy(planner: Planner, source: bytes, target: bytes, choice: Choice, *, moves: bool) -> Plan:
     """Copy or rename keys, but replace none. A key that is renamed keeps its lease."""
-    async for each in _sides(planner, target, source, 0, choice):
-        original, key = each.right, target + each.key
-        if original is None:
-            continue
-        if each.left is not None:
-            planner.plan.omit(key, Reason.EXISTS)
-        elif moves:
-            await _set_both(planner, (key, None, original), (original.key, original, None))
-        else:
-            await planner.set(key, None, original, is_own_lease=False)
+    async with aclosing(_sides(planner, target, source, 0, choice)) as sides:
+        async for each in sides:
+            original, key = each.right, target + each.key
+            if original is None:
+                continue
+            if not key:
+                raise RPCError(Code.INVALID_ARGUMENT, f"the new name of {name_of(original.key)} would be empty")
+            if each.left is not None:
+                planner.plan.omit(key, Reason.EXISTS)
+            elif moves:
+                await _set_together(planner, Difference(key, None, original), Difference(original.key, original, None))
+            else:
+                await planner.set(key, None, original, is_own_lease=False)
     return await planner.finish()
 
 
 async def plan_delete(planner: Planner, prefix: bytes) -> Plan:
     """Delete all keys with a prefix."""
     reader = RangeReader(planner.channel, prefix, await planner.begin(prefix))
-    async with aclosing(reader.pages()) as pages:
-        async for page in pages:
-            for pair in page:
-                planner.delete_next(pair)
-                await planner.advance(reader.count)
+    async with aclosing(reader.pairs()) as pairs:
+        async for pair in pairs:
+            planner.delete_next(pair)
+            await planner.advance(reader.count)
     return await planner.finish()
 
 
-async def plan_import(planner: Planner, batches: AsyncIterable[Sequence[KeyValue]]) -> Plan:
+async def plan_import(planner: Planner, batches: AsyncIterable[Sequence[KeyValue | Expiring]]) -> Plan:
     """Write the keys of a file. A record with a lease stands for a key that had one. The last value of a key counts."""
-    wanted: dict[bytes, KeyValue] = {}
+    records = _Records(spills=planner.limit_bytes is None)
     async for batch in batches:
-        wanted.update((each.key, each) for each in batch)
-    async for key, now in _current(planner, list(wanted)):
-        await planner.set(key, now, wanted[key], is_own_lease=False)
+        for record in batch:
+            records.add(record)
+    numbers = records.in_order()
+    remaining = iter(numbers)
+    for _ in range(0, len(numbers), _IMPORT_KEYS):
+        chosen = list(islice(remaining, _IMPORT_KEYS))
+        async with aclosing(_current(planner, [records.key(each) for each in chosen])) as current:
+            for number in chosen:
+                now, wanted = await anext(current), records.take(number)
+                if isinstance(now, Reason):
+                    planner.plan.omit(wanted.key, now)
+                elif isinstance(wanted, Expiring):
+                    planner.set_expiring(now, wanted)
+                else:
+                    await planner.set(wanted.key, now, wanted, is_own_lease=False)
+                await planner.advance(len(numbers))
     return await planner.finish()
 
 
@@ -115,80 +138,180 @@ async def plan_edits(planner: Planner, edits: Mapping[bytes, Edit]) -> Plan:
         StoppedError: a key is not as the user has seen it.
     """
     planner.leases = replace(planner.leases, live=True)
-    async for key, now in _current(planner, list(edits)):
-        edit = edits[key]
-        if edit.seen not in (None, 0 if now is None else now.mod_revision):
-            raise StoppedError(0, len(edits), f"somebody else has changed {key.decode(errors='backslashreplace')}")
-        wanted = None if edit.value is None else KeyValue(value=edit.value, lease=edit.lease)
-        await planner.set(key, now, wanted, is_own_lease=True)
+    async with aclosing(_current(planner, list(edits))) as current:
+        for key, edit in edits.items():
+            now = await anext(current)
+            if isinstance(now, Reason):
+                planner.plan.omit(key, now)
+            elif edit.seen not in (None, 0 if now is None else now.mod_revision):
+                raise StoppedError(0, len(edits), f"somebody else has changed {name_of(key)}")
+            else:
+                wanted = None if edit.value is None else KeyValue(value=edit.value, lease=edit.lease)
+                await planner.set(key, now, wanted, is_own_lease=True)
+            await planner.advance(len(edits))
     return await planner.finish()
 
 
 async def plan_undo(planner: Planner, receipt: Receipt) -> Plan:
-    """Take back what a plan has done, except where somebody has changed a key since. Undoing that is a redo."""
+    """Take back what a plan has done, except where somebody has changed a key since. Undoing that is a redo.
+
+    Raises:
+        CompactedError: the former values are no longer in the history.
+    """
     planner.leases = replace(planner.leases, live=True)  # the user has asked for such keys if the receipt has any
-    keys = [key for key in receipt.written if key <= receipt.partners.get(key, key)]
-    for start in range(0, len(keys), _BATCH_KEYS):
-        batch = keys[start : start + _BATCH_KEYS]
-        names = [*batch, *(receipt.partners[key] for key in batch if key in receipt.partners)]
-        now = await read_keys(planner.channel, names, await planner.begin(names[0]))
-        then = await read_keys(planner.channel, names, receipt.revision)
-        for key in batch:
-            together = [key, receipt.partners[key]] if key in receipt.partners else [key]
-            states = [(each, now.get(each), then.get(each)) for each in together]
-            if not any(Difference(*each).differs for each in states):
-                planner.plan.same += len(together)
-            elif any(_digest_of(now.get(each)) != receipt.written[each] for each in together):
-                for each in together:
-                    planner.plan.omit(each, Reason.CHANGED_SINCE)
-            elif len(states) > 1:
-                await _set_both(planner, *states)
+    partners = receipt.partners
+    keys = sorted(key for key in receipt.written if key <= partners.get(key, key))
+    others = [partners[key] for key in keys if key in partners]
+    async with (
+        aclosing(_now_and_before(planner, receipt, keys)) as firsts,
+        aclosing(_now_and_before(planner, receipt, others)) as seconds,
+    ):
+        for key in keys:
+            together = [key, partners[key]] if key in partners else [key]
+            found = [await anext(firsts), await anext(seconds)] if key in partners else [await anext(firsts)]
+            states = [each for each in found if each is not None]
+            if len(states) < len(found):
+                _omit_all(planner, together, Reason.FORBIDDEN)
+            elif all(_content(each.left) == _content(each.right) for each in states):
+                planner.plan.same += len(states)
+            elif any(_digest_of(each.left) != receipt.written[each.key] for each in states):
+                _omit_all(planner, together, Reason.CHANGED_SINCE)
             else:
-                await planner.set(key, now.get(key), then.get(key), is_own_lease=True)
+                await _set_together(planner, *states)
             await planner.advance(len(keys))
     return await planner.finish()
 
 
+class _Records:
+    """The records of an import. None is planned before all are known, because a later one may have the same key."""
+
+    def __init__(self, *, spills: bool) -> None:
+        self._keys = Spool(spills=spills)
+        self._rests = Spool(spills=spills)
+        self._last_key = b""
+        self._is_sorted = True
+
+    def add(self, record: KeyValue | Expiring) -> None:
+        self._is_sorted &= self._last_key < record.key
+        self._last_key = record.key
+        self._keys.add(record.key)
+        rest = (record.value, 0, record.end_s) if isinstance(record, Expiring) else (record.value, record.lease, None)
+        self._rests.add(marshal.dumps(rest))
+
+    def in_order(self) -> Sequence[int]:
+        """The number of each key's last record, in the order of the keys. Takes no memory if they came in order."""
+        numbers = range(len(self._keys))
+        if self._is_sorted:
+            return numbers
+        last = {self.key(number): number for number in numbers}
+        return [last[key] for key in sorted(last)]
+
+    def key(self, number: int) -> bytes:
+        return self._keys.read(range(number, number + 1))
+
+    def take(self, number: int) -> KeyValue | Expiring:
+        """A record, which cannot be taken again."""
+        key = self.key(number)
+        value, lease, end_s = marshal.loads(self._rests.read(range(number, number + 1)))
+        self._keys.release(number)
+        self._rests.release(number)
+        return KeyValue(key=key, value=value, lease=lease) if end_s is None else Expiring(key, value, end_s)
+
+
+def _content(pair: KeyValue | None) -> tuple[bytes, int] | None:
+    return None if pair is None else (pair.value, pair.lease)
+
+
 def _digest_of(pair: KeyValue | None) -> bytes | None:
-    return None if pair is None else digest(pair.value)
+    return None if pair is None else digest(pair.value, pair.lease)
 
 
-async def _set_both(planner: Planner, *states: tuple[bytes, KeyValue | None, KeyValue | None]) -> None:
-    """Move a key, so that its value is never under both names, or under neither."""
-    decisions = [await planner.decide(key, now, wanted, is_own_lease=True) for key, now, wanted in states]
-    reason = next((each for each in decisions if isinstance(each, Reason)), None)
-    if reason is None:
-        planner.add(*(each for each in decisions if isinstance(each, Change)))
-    else:
-        planner.plan.omit(next(key for key, now, _ in states if now is not None), reason)
+def _omit_all(planner: Planner, keys: Sequence[bytes], reason: Reason) -> None:
+    for key in keys:
+        planner.plan.omit(key, reason)
 
 
-async def _current(planner: Planner, keys: Sequence[bytes]) -> AsyncIterable[tuple[bytes, KeyValue | None]]:
-    """Each key as it is at the plan's revision."""
-    for start in range(0, len(keys), _BATCH_KEYS):
-        batch = keys[start : start + _BATCH_KEYS]
-        found = await read_keys(planner.channel, batch, await planner.begin(batch[0]))
-        for key in batch:
-            yield key, found.get(key)
-            await planner.advance(len(keys))
+async def _set_together(planner: Planner, *states: Difference) -> None:
+    """Give whole keys their right sides, all or none. So a key that moves is never under both names, or neither."""
+    decisions = [await planner.decide(each.key, each.left, each.right, is_own_lease=True) for each in states]
+    reasons = [each for each in decisions if isinstance(each, Reason)]
+    changes = [each for each in decisions if isinstance(each, Change)]
+    if reasons:
+        existing = next((each for each in states if each.left is not None), states[0])
+        planner.plan.omit(existing.key, reasons[0])
+    elif changes:
+        planner.add(*changes)
+
+
+async def _current(planner: Planner, keys: Sequence[bytes]) -> AsyncGenerator[Found, None]:
+    """Each key as it is at the plan's revision, which the first key that may be read chooses."""
+    first = 0
+    while not planner.plan.revision and first < len(keys):
+        try:
+            await planner.begin(keys[first])
+        except PermissionDeniedError:
+            planner.access.forbid(keys[first])
+            first += 1
+            yield Reason.FORBIDDEN
+    async with aclosing(planner.access.read(keys[first:], planner.plan.revision)) as pairs:
+        async for pair in pairs:
+            yield pair
+
+
+async def _now_and_before(
+    planner: Planner, receipt: Receipt, keys: Sequence[bytes]
+) -> AsyncGenerator[Difference | None, None]:
+    """Each key of a receipt, now on the left, and before the plan on the right; None if it must not be read."""
+    async with (
+        aclosing(_current(planner, keys)) as current,
+        aclosing(planner.access.read(keys, receipt.revision)) as former,
+    ):
+        for key in keys:
+            now, then = await anext(current), await anext(former)
+            if isinstance(now, Reason) or isinstance(then, Reason):
+                yield None
+            else:
+                yield Difference(key, now, None if key in receipt.created else then)
+
+
+async def _named_sides(
+    planner: Planner, target: bytes, source: bytes, revision: int, names: Sequence[bytes]
+) -> AsyncGenerator[Difference, None]:
+    """Like :func:`_sides`. The keys that must not be read are noted as left out."""
+    async with aclosing(_current(planner, [target + each for each in names])) as current:
+        skipped = 0
+        here = await anext(current, None)
+        while isinstance(here, Reason):  # the revision may not be known yet
+            planner.plan.omit(target + names[skipped], here)
+            skipped += 1
+            here = await anext(current, None)
+        rest = names[skipped:]
+        originals = planner.access.read([source + each for each in rest], revision or planner.plan.revision)
+        async with aclosing(originals):
+            for name in rest:
+                there = await anext(originals)
+                if isinstance(here, Reason):
+                    planner.plan.omit(target + name, here)
+                elif isinstance(there, Reason):
+                    planner.plan.omit(source + name, there)
+                else:
+                    yield Difference(name, here, there)
+                here = await anext(current, None)
 
 
 async def _sides(
     planner: Planner, target: bytes, source: bytes, revision: int, choice: Choice
-) -> AsyncIterable[Difference]:
+) -> AsyncGenerator[Difference, None]:
     """The chosen keys without their prefixes: below ``target`` now, and below ``source`` at a revision, or now."""
-    channel = planner.channel
-    now = await planner.begin(target + choice.names[0] if choice.names else target)
     if choice.names is not None:
-        names = list(dict.fromkeys(choice.names))
-        for start in range(0, len(names), _BATCH_KEYS):
-            batch = names[start : start + _BATCH_KEYS]
-            here = await read_keys(channel, filter(None, (target + each for each in batch)), now)
-            there = await read_keys(channel, filter(None, (source + each for each in batch)), revision or now)
-            for name in batch:
-                yield Difference(name, here.get(target + name), there.get(source + name))
+        names = sorted(set(choice.names))
+        async with aclosing(_named_sides(planner, target, source, revision, names)) as keys:
+            async for each in keys:
+                if choice.accepts(each):
+                    yield each
                 await planner.advance(len(names))
         return
+    channel, now = planner.channel, await planner.begin(target)
     left, right = RangeReader(channel, target, now), RangeReader(channel, source, revision or now)
     async with aclosing(side_by_side(left, right)) as keys:
         async for each in keys:

@@ -2,18 +2,19 @@
 
 from __future__ import annotations
 
-from array import array
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Final
 
-from twistedkv.pb import rpc_pb2 as pb
+from twistedkv.keyspace.plans.units import Units
 from twistedkv.pb.kv_pb2 import KeyValue
 
 MAX_SHOWN: Final = 100  # changes whose values a plan keeps for its preview
-MAX_NAMED: Final = 20  # keys that are named for each reason to leave keys out
+MAX_SHOWN_BYTES: Final = 8 << 20  # no more changes are kept once their values have this size
+MAX_NAMED: Final = 20  # keys that are named for each reason to leave keys out, and in warnings
+ENTRY_BYTES: Final = 120  # that Python needs for a key in a dictionary, besides its content
 
 
 class Action(StrEnum):
@@ -31,12 +32,14 @@ class Change:
     Attributes:
         after: its value, and the lease that it will have.
         loses_lease: its value comes from a key that had a lease, but it will never expire.
+        end_s: see :class:`Expiring`. None leaves the lease to ``after``.
     """
 
     key: bytes
     before: KeyValue | None
     after: KeyValue | None
     loses_lease: bool = False
+    end_s: int | None = None
 
     @property
     def action(self) -> Action:
@@ -44,6 +47,27 @@ class Change:
         if self.before is None:
             return Action.CREATE
         return Action.DELETE if self.after is None else Action.CHANGE
+
+    @property
+    def size_bytes(self) -> int:
+        """The size of the key and of both values."""
+        before_bytes = 0 if self.before is None else self.before.ByteSize()
+        return len(self.key) + before_bytes + (0 if self.after is None else self.after.ByteSize())
+
+
+@dataclass(frozen=True, slots=True)
+class Expiring:
+    """A key to import, with a lease of its own that is granted when the plan is applied.
+
+    It replaces the lease of an existing key, if the user has asked to include such keys. An undo does not restore that.
+
+    Attributes:
+        end_s: when the key expires, as ``time.monotonic()``; 0 for never.
+    """
+
+    key: bytes
+    value: bytes
+    end_s: int
 
 
 class Reason(StrEnum):
@@ -65,53 +89,6 @@ class Omitted:
     keys: list[bytes] = field(default_factory=list)
 
 
-class Units:
-    """The parts of a plan that no transaction may split: a change, the two changes of a move, or a run of deletions.
-
-    Each is a serialized TxnRequest with its conditions, and so is a sequence of them. As messages, they would take
-    2 kB each.
-    """
-
-    def __init__(self) -> None:
-        self._data = bytearray()
-        self._starts = array("q", [0])  # of each unit, and of the next one
-        self._runs: dict[int, Sequence[bytes]] = {}  # the keys of the units that delete a range
-
-    def __len__(self) -> int:
-        return len(self._starts) - 1
-
-    @property
-    def size_bytes(self) -> int:
-        """The size of all requests."""
-        return len(self._data)
-
-    def add(self, request: pb.TxnRequest, run: Sequence[bytes] = ()) -> None:
-        """Add a unit. ``run`` has the keys of one that deletes a range."""
-        if run:
-            self._runs[len(self)] = run
-        self._data += request.SerializeToString()
-        self._starts.append(len(self._data))
-
-    def request(self, part: range) -> pb.TxnRequest:
-        """The transaction of these units."""
-        return pb.TxnRequest.FromString(bytes(self._data[self._starts[part.start] : self._starts[part.stop]]))
-
-    def runs(self, part: range) -> Iterator[bytes]:
-        """The keys that these units delete by ranges."""
-        for number in part:
-            yield from self._runs.get(number, ())
-
-    def parts(self, max_units: int, max_bytes: int) -> list[range]:
-        """The units of each transaction."""
-        parts, first = [], 0
-        for number in range(1, len(self) + 1):
-            is_full = number == len(self) or number - first == max_units
-            if is_full or self._starts[number + 1] - self._starts[first] > max_bytes:
-                parts.append(range(first, number))
-                first = number
-        return parts
-
-
 @dataclass(eq=False, slots=True)
 class Plan:
     """Made by a :class:`~twistedkv.keyspace.plans.planner.Planner`.
@@ -123,6 +100,8 @@ class Plan:
         warnings: about the first values that the plan would break, by their keys.
         warning_count: the number of all such values.
         partners: for both names of each key that moves, the other one.
+        kept_leases: of the keys that get another value, and keep their lease.
+        ends_s: of the keys that get a new lease; see :class:`Expiring`.
         parts: the units of each transaction.
     """
 
@@ -135,13 +114,22 @@ class Plan:
     omitted: dict[Reason, Omitted] = field(default_factory=dict)
     units: Units = field(default_factory=Units)
     partners: dict[bytes, bytes] = field(default_factory=dict)
+    kept_leases: dict[bytes, int] = field(default_factory=dict)
+    ends_s: dict[bytes, int] = field(default_factory=dict)
     parts: Sequence[range] = ()
+    _shown_bytes: int = 0
+    _entries_bytes: int = 0  # of partners, kept_leases and ends_s
     _common: bytes | None = None  # the first key, or a folder, with which all keys that change begin
 
     @property
     def count(self) -> int:
         """The number of keys that change."""
         return self.counts.total()
+
+    @property
+    def size_bytes(self) -> int:
+        """About how much memory the plan takes, unless its units are in a file."""
+        return self.units.size_bytes + self._shown_bytes + self._entries_bytes
 
     @property
     def place(self) -> bytes:
@@ -152,12 +140,30 @@ class Plan:
     def note(self, change: Change) -> None:
         """Count a change, and keep it for the preview if it is among the first."""
         self.counts[change.action] += 1
-        if len(self.shown) < MAX_SHOWN:
+        if len(self.shown) < MAX_SHOWN and self._shown_bytes < MAX_SHOWN_BYTES:
             self.shown.append(change)
+            self._shown_bytes += change.size_bytes
+        if change.end_s:
+            self.ends_s[change.key] = change.end_s
+            self._entries_bytes += len(change.key) + ENTRY_BYTES
+        elif change.before is not None and change.after is not None and change.after.lease:
+            self.kept_leases[change.key] = change.after.lease
+            self._entries_bytes += len(change.key) + ENTRY_BYTES
         if self._common is None:
             self._common = change.key
         while not change.key.startswith(self._common):
             self._common = self._common[: self._common.rfind(b"/", 0, -1) + 1]
+
+    def pair(self, one: bytes, other: bytes) -> None:
+        """Note the two names of a key that moves."""
+        self.partners |= {one: other, other: one}
+        self._entries_bytes += len(one) + len(other) + 2 * ENTRY_BYTES
+
+    def warn(self, key: bytes, warning: str) -> None:
+        """Count a value that the plan would break."""
+        self.warning_count += 1
+        if len(self.warnings) < MAX_NAMED:
+            self.warnings[key] = warning
 
     def omit(self, key: bytes, reason: Reason) -> None:
         """Count a key that is left out."""
@@ -165,3 +171,9 @@ class Plan:
         omitted.count += 1
         if len(omitted.keys) < MAX_NAMED:
             omitted.keys.append(key)
+
+
+def name_of(key: bytes) -> str:
+    """A key for a message. Characters that could control a terminal are escaped."""
+    text = key.decode(errors="backslashreplace")
+    return "".join(each if each.isprintable() else each.encode("unicode_escape").decode() for each in text)

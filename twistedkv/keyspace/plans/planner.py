@@ -7,8 +7,8 @@ key gets the lease of another one.
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from dataclasses import dataclass, field
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 from twisted.internet.task import deferLater
@@ -17,13 +17,19 @@ from twistedkv.client import methods
 from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import Code, KVError, TooManyOpsError
 from twistedkv.keyspace.comparing import REPEATABLE_TXN
-from twistedkv.keyspace.plans.plan import Change, Plan, Reason
+from twistedkv.keyspace.plans.access import Access, is_too_large
+from twistedkv.keyspace.plans.plan import Change, Expiring, Plan, Reason
+from twistedkv.keyspace.plans.units import Units
+from twistedkv.keyspace.validity import broken_format
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.kv_pb2 import KeyValue
 
 USUAL_TXN_OPS: Final = 128  # the default of --max-txn-ops
 _USUAL_REQUEST_BYTES: Final = 1_570_000  # the default of --max-request-bytes, less a header
 _REPORT_KEYS: Final = 2000  # between two reports of progress
+_WAITING_UNITS: Final = 2000  # whose permissions are checked together
+_WAITING_BYTES: Final = 4 << 20
+_SOME_LEASE: Final = (1 << 63) - 1  # takes the room of a lease that has not been granted yet
 
 
 class PlanTooLargeError(KVError):
@@ -45,13 +51,30 @@ class Leases:
     ended: bool = False
 
 
+@dataclass(frozen=True, slots=True)
+class _Unit:
+    """A change, or the two changes of a move, that the server has not been asked about yet.
+
+    Attributes:
+        is_next: it deletes the key that directly follows the one of the previous unit.
+    """
+
+    changes: Sequence[Change]
+    is_next: bool = False
+
+    @property
+    def name(self) -> bytes:
+        """The key; of a move, the one that exists."""
+        return next((each for each in self.changes if each.before is not None), self.changes[0]).key
+
+
 @dataclass(kw_only=True, eq=False)
 class Planner:
     """Makes one plan. Pass it to a function of :mod:`~twistedkv.keyspace.plans.kinds`.
 
     Attributes:
         request_bytes: the server's limit for a request; 0 for the default.
-        limit_bytes: of the plan; None for no limit.
+        limit_bytes: of the plan; None for no limit, and then a large plan is kept in a temporary file.
         pause_s: after each report, so that a member that serves the console has time for other clients.
         on_change: gets every change, not only those that the plan keeps for its preview.
         report: gets the number of keys that were read, and about how many there are; 0 if that is not known.
@@ -64,11 +87,16 @@ class Planner:
     pause_s: float = 0
     on_change: Callable[[Change], None] = lambda change: None
     report: Callable[[int, int], None] = lambda done, total: None
-    plan: Plan = field(default_factory=Plan, init=False)
+    plan: Plan = field(init=False)
+    access: Access = field(init=False)
 
     def __post_init__(self) -> None:
+        self.plan = Plan(units=Units(spills=self.limit_bytes is None))
+        self.access = Access(self.channel, self.request_bytes)
         self._is_alive: dict[int, bool] = {}  # by lease
-        self._run: list[bytes] = []  # keys to delete, with no other key between them
+        self._waiting: list[_Unit] = []
+        self._waiting_bytes = 0
+        self._is_in_run = False  # the last key was passed to delete_next, and is deleted
         self._read = 0
 
     async def begin(self, readable: bytes) -> int:
@@ -81,6 +109,8 @@ class Planner:
     async def advance(self, total: int) -> None:
         """One more key was read."""
         self._read += 1
+        if len(self._waiting) >= _WAITING_UNITS or self._waiting_bytes >= _WAITING_BYTES:
+            await self._admit()
         if self._read % _REPORT_KEYS == 0:
             self.report(self._read, total and max(total, self._read))
             if self.pause_s:
@@ -100,6 +130,16 @@ class Planner:
             self.plan.omit(key, decision)
         elif now is not None:
             self.plan.same += 1
+
+    def set_expiring(self, now: KeyValue | None, wanted: Expiring) -> None:
+        """Give a key a value, and a new lease or none."""
+        if now is not None and now.value == wanted.value and bool(now.lease) == bool(wanted.end_s):
+            self.plan.same += 1
+        elif now is not None and now.lease and not self.leases.live:
+            self.plan.omit(wanted.key, Reason.LIVE_LEASE)
+        else:
+            loses_lease = now is not None and bool(now.lease) and not wanted.end_s
+            self.add(Change(wanted.key, now, KeyValue(value=wanted.value), loses_lease, wanted.end_s))
 
     async def decide(
         self, key: bytes, now: KeyValue | None, wanted: KeyValue | None, *, is_own_lease: bool
@@ -122,57 +162,112 @@ class Planner:
         )
 
     def add(self, *changes: Change) -> None:
-        """Add a change, or the two changes of a move, which happen together or not at all."""
-        request = pb.TxnRequest()
-        for change in changes:
-            seen = 0 if change.before is None else change.before.mod_revision
-            request.compare.add(key=change.key, target=pb.Compare.MOD, mod_revision=seen)
-            _write(change, request.success.add())
-            self._note(change)
-        if len(changes) > 1:
-            one, other = changes
-            self.plan.partners |= {one.key: other.key, other.key: one.key}
-        self.plan.units.add(request)
-        if self.limit_bytes is not None and self.plan.units.size_bytes > self.limit_bytes:
-            raise PlanTooLargeError
+        """Add a change, or the two changes of a move, which happen together or not at all.
+
+        They reach the plan and ``on_change`` in :meth:`advance` or :meth:`finish`, if the server would accept them.
+        """
+        self._wait(_Unit([replace(each, before=_detached(each.before)) if each.before else each for each in changes]))
 
     def delete_next(self, pair: KeyValue) -> None:
         """Delete a key of a range, all of whose keys are passed in order. Neighbours are deleted by one operation."""
         if pair.lease and not self.leases.live:
             self.plan.omit(pair.key, Reason.LIVE_LEASE)
-            self._end_run()
+            self._is_in_run = False
         else:
-            self._note(Change(pair.key, pair, None))
-            self._run.append(pair.key)
+            self._wait(_Unit([Change(pair.key, _detached(pair), None)], is_next=self._is_in_run))
+            self._is_in_run = True
 
     async def finish(self) -> Plan:
-        """Let the server show how many operations it allows in a transaction. Changes nothing."""
-        self._end_run()
-        plan = self.plan
-        operations = 2 if plan.partners else 1  # of a unit
-        max_units = len(plan.units)
-        while max_units:
-            plan.parts = plan.units.parts(max_units, self.request_bytes or _USUAL_REQUEST_BYTES)
-            longest = max(plan.parts, key=len)
-            trial = pb.TxnRequest(compare=[pb.Compare(key=each.key) for each in plan.units.request(longest).compare])
-            try:
-                await self.channel.unary(REPEATABLE_TXN, trial)
-                break
-            except TooManyOpsError:
-                if len(longest) == 1:
-                    raise
-                usual = USUAL_TXN_OPS // operations
+        """Divide the plan into transactions that the server accepts. Changes nothing."""
+        await self._admit()
+        plan, units = self.plan, self.plan.units
+        max_units, max_bytes = len(units), self.request_bytes or _USUAL_REQUEST_BYTES
+        while True:
+            plan.parts = units.parts(max_units, max_bytes)
+            joined = [part for part in plan.parts if len(part) > 1]  # a single unit has been tried
+            if not joined:
+                return plan
+            longest, largest = max(joined, key=len), max(joined, key=units.request_bytes)
+            keys = [each.key for each in units.request(longest).compare]
+            if not await self._allows_operations(keys):
+                usual = USUAL_TXN_OPS * len(longest) // len(keys)
                 max_units = usual if len(longest) > usual else len(longest) // 2
-        return plan
+            elif not await self.access.fits(units.request_bytes(largest), keys[0]):
+                max_bytes = units.request_bytes(largest) // 2
+            else:
+                return plan
 
-    def _note(self, change: Change) -> None:
-        self.plan.note(change)
-        self.on_change(change)
+    async def _allows_operations(self, keys: Sequence[bytes]) -> bool:
+        """Whether a transaction may have a condition for each of these keys."""
+        try:
+            await self.channel.unary(REPEATABLE_TXN, pb.TxnRequest(compare=[pb.Compare(key=key) for key in keys]))
+        except KVError as error:
+            if not isinstance(error, TooManyOpsError) and not is_too_large(error):
+                raise
+            return False
+        return True
 
-    def _end_run(self) -> None:
-        """The condition fails if a key in the range was changed or created since the plan's revision."""
-        run, self._run = self._run, []
-        if run:
+    def _wait(self, unit: _Unit) -> None:
+        self._waiting.append(unit)
+        for change in unit.changes:
+            self._waiting_bytes += change.size_bytes
+
+    async def _admit(self) -> None:
+        """Move the waiting units into the plan, except those that the server would refuse."""
+        units, self._waiting, self._waiting_bytes = self._waiting, [], 0
+        has_runs = any(each.is_next for each in units)
+        if has_runs and all(map(_is_deletion, units)) and await self.access.may_write_span([u.name for u in units]):
+            self._add_runs(units)
+        elif units:
+            await self._add_each(await self._permitted(units))
+        if self.limit_bytes is not None and self.plan.size_bytes > self.limit_bytes:
+            raise PlanTooLargeError
+
+    async def _permitted(self, units: Sequence[_Unit]) -> list[_Unit]:
+        """The units for which the user has the permissions. The others are noted as left out."""
+        # The two names of a move are tried separately, because the user may lack the keys between their folders.
+        refused = await self.access.unwritable([each.changes[0].key for each in units])
+        refused |= await self.access.unwritable([other.key for each in units for other in each.changes[1:]])
+        attached = {
+            change.key: change.after.lease
+            for unit in units
+            for change in unit.changes
+            if change.before is None and change.after is not None and change.after.lease and change.key not in refused
+        }
+        unusable = await self.access.unusable({lease: key for key, lease in attached.items()})
+        refused |= {key for key, lease in attached.items() if lease in unusable}
+        permitted = []
+        for unit in units:
+            if refused and any(each.key in refused for each in unit.changes):
+                self.plan.omit(unit.name, Reason.FORBIDDEN)
+            else:
+                permitted.append(unit)
+        return permitted
+
+    async def _add_each(self, units: Sequence[_Unit]) -> None:
+        """Add the units that fit into a request."""
+        requests = [_request(each.changes) for each in units]
+        max_bytes = await self.access.largest_fitting(set(map(len, requests)), units[0].name) if units else 0
+        for unit, request in zip(units, requests, strict=True):
+            if len(request) > max_bytes:
+                self.plan.omit(unit.name, Reason.TOO_LARGE)
+                continue
+            self.plan.units.add(request)
+            for change in unit.changes:
+                self._note(change)
+            if len(unit.changes) > 1:
+                self.plan.pair(*(each.key for each in unit.changes))
+
+    def _add_runs(self, units: Sequence[_Unit]) -> None:
+        """Add deletions. A condition fails if a key in its range was changed or created since the plan's revision."""
+        runs: list[list[bytes]] = []
+        for unit in units:
+            if not runs or not unit.is_next:
+                runs.append([])
+            (change,) = unit.changes
+            runs[-1].append(change.key)
+            self._note(change)
+        for run in runs:
             start, end = run[0], run[-1] + b"\0"
             unchanged = pb.Compare(
                 key=start,
@@ -182,7 +277,15 @@ class Planner:
                 mod_revision=self.plan.revision + 1,
             )
             delete = pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=start, range_end=end))
-            self.plan.units.add(pb.TxnRequest(compare=[unchanged], success=[delete]), run)
+            self.plan.units.add(pb.TxnRequest(compare=[unchanged], success=[delete]).SerializeToString(), run)
+
+    def _note(self, change: Change) -> None:
+        self.plan.note(change)
+        if change.after is not None:
+            warning = broken_format(change.key, _value(change.before), change.after.value)
+            if warning:
+                self.plan.warn(change.key, warning)
+        self.on_change(change)
 
     async def _lease_is_alive(self, lease: int) -> bool:
         if lease not in self._is_alive:  # to list all leases, the user would have to be allowed to read all their keys
@@ -195,13 +298,36 @@ def _value(pair: KeyValue | None) -> bytes | None:
     return None if pair is None else pair.value
 
 
+def _detached(pair: KeyValue) -> KeyValue:
+    """A copy. The original keeps the whole response in memory of which it is a part."""
+    copy = KeyValue()
+    copy.CopyFrom(pair)
+    return copy
+
+
+def _is_deletion(unit: _Unit) -> bool:
+    return all(each.after is None for each in unit.changes)
+
+
+def _request(changes: Sequence[Change]) -> bytes:
+    """A transaction that makes the changes, unless one of the keys has changed."""
+    request = pb.TxnRequest()
+    for change in changes:
+        seen = 0 if change.before is None else change.before.mod_revision
+        request.compare.add(key=change.key, target=pb.Compare.MOD, mod_revision=seen)
+        _write(change, request.success.add())
+    return request.SerializeToString()
+
+
 def _write(change: Change, operation: pb.RequestOp) -> None:
     if change.after is None:
         operation.request_delete_range.key = change.key
         return
     put = operation.request_put
     put.key, put.value = change.key, change.after.value
-    if change.before is not None and change.before.lease:
+    if change.end_s:
+        put.lease = _SOME_LEASE
+    elif change.before is not None and change.after.lease:
         put.ignore_lease = True  # naming the lease would need the permission for all of its keys
     else:
         put.lease = change.after.lease

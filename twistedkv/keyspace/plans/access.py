@@ -1,0 +1,190 @@
+"""Finds out what the server would refuse, so that a refusal does not stop a plan half way.
+
+A trial is a transaction without conditions that has operations only in its failure branch. That branch never runs, but
+the server checks its permissions and its size. Trials cover many keys at once, because each one is an entry of the Raft
+log, and each refusal a line of the audit log. They delete rather than put, which is allowed when the quota is full.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator, Callable, Collection, Mapping, Sequence
+from contextlib import aclosing
+from itertools import pairwise
+from typing import Final
+
+from twistedkv.client import methods
+from twistedkv.client.kv.rangereader import RangeReader
+from twistedkv.client.transport.channel import Channel
+from twistedkv.errors import Code, KVError, PermissionDeniedError, RequestTooLargeError, RPCError, TooManyOpsError
+from twistedkv.keyspace.comparing import MAX_TXN_OPS, REPEATABLE_TXN, read_keys
+from twistedkv.keyspace.plans.plan import Reason, name_of
+from twistedkv.pb import rpc_pb2 as pb
+from twistedkv.pb.kv_pb2 import KeyValue
+
+MAX_FORBIDDEN: Final = 200  # keys of a plan; to find one takes at least one refused request
+_SPAN_KEYS: Final = 5000  # that are read as one range, if there are few others between them
+_HEADER_BYTES: Final = 512  # that the server may add to a request before it checks the size
+_SMALL_BYTES: Final = 512  # every server accepts such a request
+
+Found = KeyValue | Reason | None
+"""A key as it was read: None if it does not exist, and a reason if it must not be read."""
+
+
+class Access:
+    """What one user may do on one server.
+
+    Args:
+        request_bytes: the server's limit for a request; 0 if it is not known.
+    """
+
+    def __init__(self, channel: Channel, request_bytes: int) -> None:
+        self._channel = channel
+        self._accepted_bytes = max(request_bytes - _HEADER_BYTES, _SMALL_BYTES)  # the largest size that is known to fit
+        self._refused_bytes = float("inf")  # the smallest that is known not to
+        self._reads_spans = True
+        self._forbidden: set[bytes] = set()
+        self._may_use: dict[int, bool] = {}  # by lease
+
+    def forbid(self, key: bytes) -> None:
+        """Note a key for which the server has refused a request.
+
+        Raises:
+            RPCError: with the code PERMISSION_DENIED, if there are too many.
+        """
+        self._forbidden.add(key)
+        if len(self._forbidden) > MAX_FORBIDDEN:
+            raise RPCError(
+                Code.PERMISSION_DENIED,
+                f"permission denied for more than {MAX_FORBIDDEN} of these keys, such as "
+                f"{name_of(min(self._forbidden))}; choose only keys that you may read and write",
+            )
+
+    async def read(self, keys: Sequence[bytes], revision: int) -> AsyncGenerator[Found, None]:
+        """Each of these keys at a revision. An empty key does not exist."""
+        for start in range(0, len(keys), _SPAN_KEYS):
+            span = keys[start : start + _SPAN_KEYS]
+            read = self._by_range if await self._is_dense(span, revision) else self._by_names
+            async with aclosing(read(span, revision)) as pairs:
+                async for pair in pairs:
+                    yield pair
+
+    async def may_write_span(self, keys: Sequence[bytes]) -> bool:
+        """Whether the user may write these keys, and all possible keys between them."""
+        return await self._permits([_delete(min(keys), max(keys) + b"\0")])
+
+    async def unwritable(self, keys: Sequence[bytes]) -> set[bytes]:
+        """Those of these keys that the user must not write."""
+        return await self._refused(sorted(keys), _deletions)
+
+    async def unusable(self, leases: Mapping[int, bytes]) -> set[int]:
+        """The leases to which the user must not attach a key. Each comes with a key that the user may write."""
+        new = {key: lease for lease, key in leases.items() if lease not in self._may_use}
+
+        def puts(keys: Sequence[bytes]) -> list[pb.RequestOp]:
+            return [pb.RequestOp(request_put=pb.PutRequest(key=key, lease=new[key])) for key in keys]
+
+        refused = await self._refused(list(new), puts)
+        self._may_use |= {lease: key not in refused for key, lease in new.items()}
+        return {lease for lease in leases if not self._may_use[lease]}
+
+    async def fits(self, size_bytes: int, writable: bytes) -> bool:
+        """Whether the server accepts a transaction of this size. ``writable`` is any key that the user may write."""
+        if self._accepted_bytes < size_bytes < self._refused_bytes:
+            padding = pb.Compare(key=writable, target=pb.Compare.VALUE)
+            inner = pb.TxnRequest(compare=[padding], success=[_delete(writable)])
+            inner.compare[0].value = bytes(max(size_bytes - inner.ByteSize(), 0))
+            try:
+                await self._channel.unary(REPEATABLE_TXN, pb.TxnRequest(failure=[pb.RequestOp(request_txn=inner)]))
+                self._accepted_bytes = size_bytes
+            except KVError as error:
+                if not is_too_large(error):
+                    raise
+                self._refused_bytes = size_bytes
+        return size_bytes <= self._accepted_bytes
+
+    async def largest_fitting(self, sizes_bytes: Collection[int], writable: bytes) -> int:
+        """The largest of these sizes that :meth:`fits`; 0 if none does."""
+        sizes = sorted(sizes_bytes)
+        if await self.fits(sizes[-1], writable):
+            return sizes[-1]
+        fitting, refused = 0, len(sizes) - 1  # the number that are known to fit, and the first that is known not to
+        while fitting < refused:
+            middle = (fitting + refused) // 2
+            if await self.fits(sizes[middle], writable):
+                fitting = middle + 1
+            else:
+                refused = middle
+        return sizes[fitting - 1] if fitting else 0
+
+    async def _is_dense(self, keys: Sequence[bytes], revision: int) -> bool:
+        """Whether it is cheaper to read all keys from the first of these to the last."""
+        is_long = len(keys) > 3 * MAX_TXN_OPS
+        if not (is_long and self._reads_spans and all(one < other for one, other in pairwise(keys))):
+            return False
+        request = pb.RangeRequest(key=keys[0] or b"\0", range_end=keys[-1] + b"\0", revision=revision, count_only=True)
+        try:
+            return (await self._channel.unary(methods.RANGE, request)).count <= 3 * len(keys)
+        except PermissionDeniedError:
+            self._reads_spans = False
+            return False
+
+    async def _by_range(self, keys: Sequence[bytes], revision: int) -> AsyncGenerator[Found, None]:
+        reader = RangeReader.between(self._channel, keys[0], keys[-1] + b"\0", revision)
+        async with aclosing(reader.pairs()) as pairs:
+            pair = await anext(pairs, None)
+            for key in keys:
+                while pair is not None and pair.key < key:
+                    pair = await anext(pairs, None)
+                yield pair if pair is not None and pair.key == key else None
+
+    async def _by_names(self, keys: Sequence[bytes], revision: int) -> AsyncGenerator[Found, None]:
+        for start in range(0, len(keys), MAX_TXN_OPS):
+            batch = keys[start : start + MAX_TXN_OPS]
+            found = await self._readable([key for key in batch if key], revision)
+            for key in batch:
+                yield found.get(key)
+
+    async def _readable(self, keys: Sequence[bytes], revision: int) -> Mapping[bytes, Found]:
+        try:
+            return await read_keys(self._channel, keys, revision)
+        except (PermissionDeniedError, TooManyOpsError):
+            if len(keys) == 1:
+                self.forbid(keys[0])
+                return {keys[0]: Reason.FORBIDDEN}
+        half = len(keys) // 2
+        return {**await self._readable(keys[:half], revision), **await self._readable(keys[half:], revision)}
+
+    async def _refused(
+        self, keys: Sequence[bytes], operations: Callable[[Sequence[bytes]], list[pb.RequestOp]]
+    ) -> set[bytes]:
+        """The keys whose operations the server refuses, found by halving."""
+        if not keys or await self._permits(operations(keys)):
+            return set()
+        if len(keys) == 1:
+            self.forbid(keys[0])
+            return {keys[0]}
+        half = len(keys) // 2
+        return await self._refused(keys[:half], operations) | await self._refused(keys[half:], operations)
+
+    async def _permits(self, operations: Sequence[pb.RequestOp]) -> bool:
+        try:
+            await self._channel.unary(REPEATABLE_TXN, pb.TxnRequest(failure=operations))
+        except (PermissionDeniedError, TooManyOpsError, RequestTooLargeError):  # fewer at a time may be accepted
+            return False
+        return True
+
+
+def is_too_large(error: KVError) -> bool:
+    """Whether a request exceeds the server's ``--max-request-bytes``, or the limit of its gRPC library."""
+    return isinstance(error, RequestTooLargeError) or "message larger than max" in error.text
+
+
+def _deletions(keys: Sequence[bytes]) -> list[pb.RequestOp]:
+    """Operations that need the permission to write these sorted keys."""
+    if len(keys) > MAX_TXN_OPS:
+        return [_delete(keys[0], keys[-1] + b"\0")]
+    return [_delete(key) for key in keys]
+
+
+def _delete(key: bytes, end: bytes = b"") -> pb.RequestOp:
+    return pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=key, range_end=end))

@@ -1,0 +1,123 @@
+"""Keeps the requests of a plan in little memory."""
+
+from __future__ import annotations
+
+import weakref
+from array import array
+from collections.abc import Sequence
+from tempfile import TemporaryFile
+from typing import IO, Final
+
+from twistedkv.pb import rpc_pb2 as pb
+
+ITEM_BYTES: Final = 50  # that Python needs for a byte string in a list, besides its content
+SPILL_BYTES: Final = 4 << 20
+# Watchers get a transaction in one message, and most gRPC libraries accept 4 MiB. Other writes wait for it, too.
+MAX_RUN_BYTES: Final = 4_000_000
+_EVENT_BYTES: Final = 14  # of a deletion in that message, besides the key
+
+
+class Spool:
+    """A list of byte strings.
+
+    Args:
+        spills: move them to an unnamed temporary file when they exceed :data:`SPILL_BYTES`.
+    """
+
+    def __init__(self, *, spills: bool) -> None:
+        self._spills = spills
+        self._items: list[bytes] = []
+        self._file: IO[bytes] | None = None
+        self._starts = array("q", [0])  # of each item, and of the next one
+
+    def __len__(self) -> int:
+        return len(self._starts) - 1
+
+    def size_of(self, part: range) -> int:
+        """The size of these items."""
+        return self._starts[part.stop] - self._starts[part.start]
+
+    def add(self, item: bytes) -> None:
+        """Append an item."""
+        self._starts.append(self._starts[-1] + len(item))
+        if self._file is not None:
+            self._file.write(item)
+            return
+        self._items.append(item)
+        if self._spills and self._starts[-1] > SPILL_BYTES:
+            self._file = TemporaryFile()  # noqa: SIM115 - it is open as long as the spool exists
+            weakref.finalize(self, self._file.close)
+            self._file.writelines(self._items)
+            self._items = []
+
+    def read(self, part: range) -> bytes:
+        """These items, joined. Add no items afterwards."""
+        if self._file is None:
+            return b"".join(self._items[part.start : part.stop])
+        self._file.seek(self._starts[part.start])
+        return self._file.read(self.size_of(part))
+
+    def release(self, number: int) -> None:
+        """Free the memory of an item that will not be read again."""
+        if self._file is None:
+            self._items[number] = b""
+
+
+class Units:
+    """The parts of a plan that no transaction may split: a change, the two changes of a move, or a run of deletions.
+
+    Each is a serialized TxnRequest with its conditions, and so is a sequence of them. As messages, they would take
+    2 kB each.
+
+    Args:
+        spills: see :class:`Spool`.
+
+    Attributes:
+        size_bytes: of all requests, and of the keys of all runs.
+    """
+
+    def __init__(self, *, spills: bool = False) -> None:
+        self._requests = Spool(spills=spills)
+        self._runs: dict[int, Sequence[bytes]] = {}  # the keys of the units that delete a range
+        self.size_bytes = 0
+
+    def __len__(self) -> int:
+        return len(self._requests)
+
+    def add(self, request: bytes, run: Sequence[bytes] = ()) -> None:
+        """Add a unit. ``run`` has the keys of one that deletes a range."""
+        if run:
+            self._runs[len(self)] = run
+            self.size_bytes += sum(map(len, run)) + ITEM_BYTES * len(run)
+        self._requests.add(request)
+        self.size_bytes += len(request) + ITEM_BYTES
+
+    def request(self, part: range) -> pb.TxnRequest:
+        """The transaction of these units."""
+        return pb.TxnRequest.FromString(self._requests.read(part))
+
+    def request_bytes(self, part: range) -> int:
+        """The size of that transaction."""
+        return self._requests.size_of(part)
+
+    def runs(self, part: range) -> dict[bytes, Sequence[bytes]]:
+        """The keys that these units delete by ranges, by the start of each range."""
+        return {self._runs[number][0]: self._runs[number] for number in part if number in self._runs}
+
+    def parts(self, max_units: int, max_bytes: int) -> list[range]:
+        """The units of each transaction."""
+        parts: list[range] = []
+        first = events_bytes = 0
+        for number in range(len(self)):
+            run = self._runs.get(number, ())
+            run_bytes = sum(map(len, run)) + _EVENT_BYTES * len(run)
+            is_full = (
+                number - first == max_units
+                or self.request_bytes(range(first, number + 1)) > max_bytes
+                or events_bytes + run_bytes > MAX_RUN_BYTES
+            )
+            if is_full and number > first:
+                parts.append(range(first, number))
+                first, events_bytes = number, 0
+            events_bytes += run_bytes
+        return [*parts, range(first, len(self))] if len(self) else []
