@@ -258,6 +258,6 @@ class RestrictedTests(BrowserCase):
         expect(page.get_by_text("may not read")).to_be_visible()
         expect(page.locator(".detail").get_by_role("button")).to_have_count(0)
         self.row("f/").click()
-        expect(self.open_menu().filter(has_text=re.compile("Export|Import|Rename|Delete"))).to_have_text(["Export…"])
+        expect(self.open_menu().filter(has_text=re.compile("Export|Import|Rename|Delete"))).to_have_text(["Export"])
         expect(page.locator(".detail").get_by_role("rowheader")).to_have_text(["a"])
         expect(page.get_by_label("Value of f/a")).to_have_count(0)

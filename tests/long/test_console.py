@@ -175,23 +175,19 @@ class SizeTests(SharedServerCase):
         operations = [pb.RequestOp(request_put=put), pb.RequestOp(request_delete_range=delete)]
         self.assertTrue(self.call(pb.TxnRequest(success=operations)).succeeded)
 
-    def test_cancel_copy(self) -> None:
-        """Copying ends when the user cancels it, and the page says how far it came."""
-        self.open_with({f"a/{number}": "" for number in range(5000)})
+    def test_stop_copy(self) -> None:
+        """Copying goes on after a reload, ends when the user stops it, and the page says how far it came."""
+        self.open_with({f"a/{number}": "" for number in range(30_000)})
         self.row("a/").click()
         self.choose("Copy")
-        dialog = self.dialog(name="b/")
-        dialog.get_by_role("button", name="Copy").click()
-        expect(dialog.get_by_role("status")).to_contain_text("of 5,000 keys")
-        self.server.pause()
-        self.addCleanup(self.server.resume)
-        with self.page.expect_response("**/stop"):
-            dialog.get_by_role("button", name="Cancel").click()
-        self.server.resume()
-        notice = self.page.get_by_text(re.compile("Stopped. Copied .* of 5,000 keys"))
+        self.confirm("Copy 30,000 keys", name="b/")
+        expect(self.dialog().get_by_role("progressbar")).to_have_attribute("value", re.compile("[1-9]"))
+        self.page.reload()
+        self.press("Stop")
+        notice = self.page.get_by_text(re.compile("Stopped. Copied .* of 30,000 keys"))
         expect(notice).to_be_visible()
         count = self.call(RangeRequest(key=b"b/", range_end=b"b0")).count
-        self.assertLess(count, 5000)
+        self.assertLess(count, 30_000)
         expect(notice).to_contain_text(f"Copied {count:,} of")
 
     def test_many_tabs(self) -> None:

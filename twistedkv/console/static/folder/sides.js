@@ -48,7 +48,10 @@ export function Sides({ prefix, otherPrefix, otherRevision, filter, rights, onRe
   /** @param {string} target */
   const label = (target) => {
     if (isPast && ticked.length) return `Revert ${countLabel(chosen.length, "key")}`;
-    if (isPast) return filter ? `Revert ${countLabel(table.differing, "matching key")}` : `Revert all ${numberLabel(table.differing)}`;
+    if (isPast)
+      return filter
+        ? `Revert ${countLabel(table.differing, "matching key")}`
+        : `Revert all ${numberLabel(table.differing)}`;
     const name = target === prefix ? own : other;
     if (!ticked.length) return `Copy all ${filter ? "matching keys " : ""}to ${name}`;
     const deleted = chosen.filter((row) => !(target === prefix ? row.right : row.left)).length;

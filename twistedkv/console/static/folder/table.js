@@ -161,7 +161,11 @@ async function review(prefix, names) {
 
 /** Name the keys that were changed since their drafts began. @param {string[]} names @param {AbortSignal} signal */
 async function warnIfOutdated(names, signal) {
-  const { responses = [] } = await call("kv/txn", { success: names.map((key) => ({ request_range: { key } })) }, signal);
+  const { responses = [] } = await call(
+    "kv/txn",
+    { success: names.map((key) => ({ request_range: { key } })) },
+    signal,
+  );
   const outdated = names.filter(
     (name, at) => responses[at].response_range?.kvs?.[0].mod_revision !== drafts.get(name)?.revision,
   );

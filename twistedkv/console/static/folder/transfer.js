@@ -85,7 +85,8 @@ function ImportFields({ prefix, problem, onChange }) {
   const [nested, setNested] = useState(""); // empty until the file needs a choice
   const file = read && read.chosen === chosen ? { name: read.chosen.name, content: read.content } : null;
   useLayoutEffect(() => {
-    onChange(file && { ...file, from: typedKey(from), to: typedKey(to), nested });
+    const target = to && !from && !to.endsWith("/") ? `${to}/` : to; // but any beginning may replace another one
+    onChange(file && { ...file, from: typedKey(from), to: typedKey(target), nested });
   }, [chosen, read, from, to, nested]);
   useLayoutEffect(() => {
     if (problem.includes("--nested")) setNested(nested || "keys");

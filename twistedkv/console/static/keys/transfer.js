@@ -6,7 +6,7 @@ import { saveFile } from "../shared/files.js";
 import { html } from "../shared/html.js";
 import { sizeLabel } from "../shared/labels.js";
 import { holdsSecret, Secret } from "../shared/secrets.js";
-import { putIfUnchanged } from "./changing.js";
+import { NotSavedError, putIfUnchanged } from "./changing.js";
 import { Difference } from "./difference.js";
 import { readableText } from "./format.js";
 
@@ -66,8 +66,10 @@ export async function upload({ key, value: old = "", mod_revision: revision }, f
     </div>`,
     action: "Replace",
     act: async () => {
-      const isSaved = await putIfUnchanged(key, value, revision, `Uploaded ${file.name}.`).catch((failure) => {
-        if (!TOO_LARGE.test(messageOf(failure))) throw failure;
+      const text = `Uploaded ${file.name} to ${keyLabel(key)}.`;
+      const isSaved = await putIfUnchanged(key, value, revision, text).catch((failure) => {
+        const isRefused = failure instanceof NotSavedError && failure.reason === "too-large";
+        if (!isRefused && !TOO_LARGE.test(messageOf(failure))) throw failure;
         throw new Error(`${tooLarge} The server's option --max-request-bytes sets the limit; its default is 1.5 MiB.`);
       });
       if (!isSaved) throw new Error("Not saved: somebody else has changed the key. Cancel, and look at its value.");
