@@ -161,11 +161,19 @@ class LazyCommand(NamedTuple):
 
 
 class LazyGroup(Group):
-    """A group that imports each command when it is used."""
+    """A group that imports each command when it is used. ``synonyms`` has the command to suggest for a word."""
 
-    def __init__(self, *args: Any, entries: dict[str, LazyCommand], **kwargs: Any) -> None:
+    def __init__(self, *args: Any, entries: dict[str, LazyCommand], synonyms: dict[str, str], **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)
         self.entries = entries
+        self._synonyms = synonyms
+
+    def _suggestion(self, ctx: click.Context, typed: str) -> str:
+        word = typed.lower()  # Redis' commands are written in capitals
+        if word == "kv":  # as in `consul kv put`
+            return " Leave it out, as in 'put', 'get' and 'del'."
+        meant = word if word in self.entries else self._synonyms.get(word)
+        return f" Did you mean {meant!r}?" if meant else super()._suggestion(ctx, typed)
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         return list(self.entries)

@@ -45,7 +45,7 @@ COMMANDS: Final = {
     "diff": LazyCommand("keyspace.diff:diff", "Compare prefixes, times, revisions or clusters.", _BROWSE),
     "revert": LazyCommand("keyspace.revert:revert", "Restore the values of a past time or revision.", _BROWSE),
     "export": LazyCommand("keyspace.transfer:export", "Export keys to a JSON or YAML file.", _BROWSE),
-    "import": LazyCommand("keyspace.transfer:import_", "Import keys from a JSON, YAML or .env file.", _BROWSE),
+    "import": LazyCommand("keyspace.transfer:import_", "Import keys from a JSON, YAML, TOML, INI or .env file.", _BROWSE),
     "member": LazyCommand("admin.members:member", "Add, remove and update members.", _CLUSTER),
     "endpoint": LazyCommand(
         "admin.endpoints:endpoint", "Show the health, status or data hash of each server.", _CLUSTER
@@ -94,6 +94,27 @@ COMMANDS: Final = {
     "version": LazyCommand("local:version", "Show the client and API versions.", _SETUP),
 }
 
+# What to suggest for the commands of Redis, Consul, etcdctl's v2 API and the shell
+_FOREIGN_WORDS: Final = {
+    "put": ("set", "mset", "hset", "mk", "update", "create", "add", "write"),
+    "put --ttl": ("setex", "expire"),
+    "get": ("mget", "hget", "read", "cat", "show", "exists"),
+    "del": ("delete", "rm", "remove", "unlink"),
+    "del --prefix": ("rmdir", "flushdb", "flushall"),
+    "ls": ("list", "keys", "scan", "dir"),
+    "watch": ("subscribe", "psubscribe", "monitor", "exec-watch"),
+    "txn": ("multi", "setnx", "cas"),
+    "lease timetolive": ("ttl",),
+    "revert": ("undo", "rollback"),
+    "export": ("dump",),
+    "import": ("load",),
+    "snapshot save": ("backup", "save", "bgsave"),
+    "snapshot restore": ("restore",),
+    "member list": ("members",),
+    "endpoint health": ("ping", "health", "cluster-health"),
+    "endpoint status": ("info", "status"),
+}
+
 
 def _print_version(ctx: click.Context, param: click.Parameter, value: bool) -> None:
     if value:
@@ -113,6 +134,7 @@ _VERSION_OPTION: Final = click.Option(  # click.version_option imports many modu
 main = LazyGroup(
     name="twistedkvctl",
     entries=COMMANDS,
+    synonyms={word: command for command, words in _FOREIGN_WORDS.items() for word in words},
     params=[*GLOBAL_OPTIONS, _VERSION_OPTION],
     context_settings={"help_option_names": ["-h", "--help"]},
     help="Command-line client for twistedkv and other servers with etcd's API.",

@@ -4,7 +4,7 @@ A record has ``key`` and ``value`` as text, and ``lease`` if the key has one. By
 Base64: in JSON as ``key_base64`` and ``value_base64``, in YAML with the tag ``!!binary``. These lists are read and
 written in pieces, so they can have any size.
 
-``import`` also reads the records of etcd and Consul, mappings of keys to values, and ``.env`` files.
+``import`` also reads the records of etcd and Consul, mappings of keys to values, and files of settings.
 """
 
 from __future__ import annotations
@@ -16,7 +16,8 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Any, Final
 
-from twistedkv.keyspace.syntax import Entry, RecordError, members, read_entries
+from twistedkv.keyspace.formats import RecordError
+from twistedkv.keyspace.syntax import Entry, members, read_entries
 from twistedkv.pb.kv_pb2 import KeyValue
 
 __all__ = ["Format", "RecordError", "json_format", "read_records", "yaml_format"]

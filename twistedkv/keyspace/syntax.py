@@ -1,4 +1,4 @@
-"""Parses JSON, YAML and ``.env`` files for ``import``, and leaves their meaning to ``records.py``.
+"""Finds the syntax of a file for ``import``, parses JSON, YAML and ``.env``, and leaves the meaning to ``records.py``.
 
 Values keep the text that they have in the file: ``1.10``, ``010`` and ``no`` are strings.
 """
@@ -9,10 +9,13 @@ import base64
 import io
 import json
 import re
-from codecs import BOM_UTF16_BE, BOM_UTF16_LE
+from codecs import BOM_UTF8, BOM_UTF16_BE, BOM_UTF16_LE
 from collections.abc import Iterator
 from pathlib import PurePath
 from typing import Any, Final, NamedTuple, TextIO
+
+from twistedkv.keyspace.formats import RecordError, explain_failure, refuse_foreign
+from twistedkv.keyspace.settings import read_ini, read_properties, read_toml
 
 CHUNK: Final = 1 << 18
 _LONGEST_TOKEN: Final = 12  # of JSON other than strings and numbers: a pair of escaped surrogates
@@ -33,9 +36,12 @@ _VARIABLE: Final = re.compile(
 _ESCAPES: Final = {"n": "\n", "r": "\r", "t": "\t", '"': '"', "\\": "\\", "$": "$"}
 _YAML_KEY: Final = re.compile(r"""[^\s"']*:(\s|$)""")  # may contain an equals sign
 
-
-class RecordError(ValueError):
-    """The file is invalid; the message says where."""
+_INI_COMMENTS: Final = re.compile(r"(?:\s|[#;].*)*")
+_SECTION: Final = re.compile(r"""^[ \t]*\[\[?(?!\s*["\d-].*,)[^][{}\n]+\]\]?[ \t\r]*(?:[#;].*)?$""", re.MULTILINE)
+_TOML_ONLY: Final = re.compile(r"""^[ \t]*(?:\[\[|[^#;=\n]+=[ \t]*["'[{])""", re.MULTILINE)  # seldom in INI
+_INI_SUFFIXES: Final = (".cfg", ".conf", ".cnf")  # such files may also have any other syntax
+_YAML_SUFFIXES: Final = (".yaml", ".yml")
+_HEAD_BYTES: Final = 4096  # by which other formats are recognized
 
 
 class Entry(NamedTuple):
@@ -48,20 +54,66 @@ class Entry(NamedTuple):
 
 
 def read_entries(file: io.BufferedReader, name: str) -> Iterator[Entry]:
-    """The entries of a file in UTF-8, or in UTF-16 as PowerShell writes it. Its beginning tells the syntax."""
+    """The entries of a file in UTF-8, or in UTF-16 as PowerShell writes it. Its name and beginning tell the syntax."""
     head = file.peek(1)
     encoding = "utf-16" if head.startswith((BOM_UTF16_LE, BOM_UTF16_BE)) else "utf-8-sig"
     start = head.decode(encoding, "ignore").lstrip()
+    path = PurePath(name.lower())
+    sample = (start.encode() if encoding == "utf-16" else head.removeprefix(BOM_UTF8))[:_HEAD_BYTES]
+    has_sections = _has_sections(path, start)
+    is_json = start.startswith(("[", "{")) and not has_sections
+    refuse_foreign(sample, "" if is_json else path.suffix)
     try:
         with io.TextIOWrapper(file, encoding) as text:
-            if start.startswith(("[", "{")):
+            if is_json:
                 yield from _read_json(text)
-            elif _is_env(PurePath(name), start):
-                yield Entry(dict(_variables(text.read())), "the file", is_listed=False)
+            elif has_sections or path.suffix in (".toml", ".ini", ".properties") or _is_env(path, start):
+                for content in _read_settings(text.read(), path.suffix, has_sections):
+                    yield Entry(content, "the file", is_listed=False)
+            elif path.suffix in (".csv", ".tsv"):  # a value with a colon would make it valid YAML
+                explain_failure(b"", path.suffix)
             else:
                 yield from _read_yaml(text)
     except UnicodeDecodeError as error:
         raise RecordError(f"the file is not UTF-8: {error}") from None
+    except RecordError:
+        if not (is_json or has_sections or path.suffix in (*_YAML_SUFFIXES, ".toml", ".ini", ".env")):
+            explain_failure(sample, path.suffix)
+        raise
+
+
+def _has_sections(path: PurePath, start: str) -> bool:
+    """Whether a file begins like INI or TOML, and not like a list in JSON or YAML."""
+    first = _SECTION.match(start[_skip(_INI_COMMENTS, start, 0) :])
+    if first is None:
+        return start.startswith(";")
+    try:
+        json.loads(first[0])
+    except ValueError:
+        return path.suffix not in _YAML_SUFFIXES
+    return "=" in start  # [1] and ["a"] can be both
+
+
+def _read_settings(text: str, suffix: str, has_sections: bool) -> list[dict[str, Any]]:
+    """The mappings of a file that has lines of names and values."""
+    if suffix == ".toml":
+        return [read_toml(text)]
+    if suffix == ".ini":
+        return read_ini(text)
+    if suffix == ".properties" and not has_sections:
+        return [read_properties(text)]
+    if not has_sections:
+        try:
+            return [dict(_variables(text))]
+        except RecordError:
+            if suffix == ".env" or not _SECTION.search(text):
+                raise
+    try:
+        return [read_toml(text)]
+    except RecordError as error:
+        if suffix not in _INI_SUFFIXES and _TOML_ONLY.search(text):  # as INI, its values would keep their quotes
+            raise RecordError(f"{error}; if the file is INI, give it a name that ends with .ini") from None
+    return read_ini(text)
 
 
 def members(source: str) -> Iterator[tuple[str, Any, str]]:
@@ -149,7 +201,7 @@ def _read_yaml(file: TextIO) -> Iterator[Entry]:
             elif isinstance(event, yaml.MappingStartEvent):
                 yield Entry(content_of(event), f"the mapping in {_line(event)}", is_listed=False)
             elif isinstance(event, yaml.NodeEvent) and content_of(event):  # a document may be empty
-                raise RecordError(f"{_line(event)}: expected JSON, YAML with keys and values, or lines of NAME=value")
+                raise RecordError(f"{_line(event)}: expected JSON, YAML, TOML, INI, or lines of NAME=value")
     except yaml.YAMLError as error:
         raise RecordError(" ".join(str(error).split())) from None
 
@@ -189,10 +241,10 @@ def _scalar(event: Any) -> str | bytes:
 
 
 def _is_env(path: PurePath, start: str) -> bool:
-    if path.suffix.lower() in (".yaml", ".yml"):
+    if path.suffix in _YAML_SUFFIXES:
         return False
     first = start[_skip(_COMMENTS, start, 0) :]
-    is_named = "env" in path.name.lower().split(".")
+    is_named = "env" in path.name.split(".")
     return bool(re.match(_ASSIGNMENT, first)) and (is_named or not _YAML_KEY.match(first))
 
 

@@ -75,6 +75,19 @@ class Source:
     nested: str | None
     leased: int = 0  # keys that were skipped because they had a lease
 
+    def records(self, file: io.BufferedReader) -> Iterator[KeyValue]:
+        """The keys to import, under their new names. ``lease`` is 1 if the key had a lease.
+
+        Raises:
+            RecordError: the file is invalid.
+        """
+        for record in read_records(file, self.name, self.nested):
+            if record.key.startswith(self.old):
+                record.key = self.new + record.key[len(self.old) :]
+                if not record.key:
+                    raise RecordError("the name of a key would be empty; add a prefix with --to")
+                yield record
+
     def items(self, file: io.BufferedReader) -> Iterator[Item]:
         """The keys to import.
 

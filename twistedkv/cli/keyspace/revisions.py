@@ -18,6 +18,15 @@ _MAX_DIGITS: Final = 18  # of a revision, which has 64 bits
 Point = int | datetime  # in the history of a cluster: a revision, or a time
 
 
+class HistoryGoneError(CommandError):
+    """The data of a time or revision has been compacted. ``oldest`` is the first revision that is left."""
+
+    def __init__(self, message: str, oldest: int, time: datetime | None) -> None:
+        when = f", from {time_text(time)}" if time else ""
+        super().__init__(message, hint=f"the oldest revision that is left is {oldest}{when}")
+        self.oldest = oldest
+
+
 def parse_past_time(text: str, or_else: str = "") -> datetime:
     """A time on the command line. ``or_else`` is added to the error, and names an alternative.
 
@@ -55,9 +64,7 @@ async def resolve_point(channel: Channel, point: Point) -> int:
     except TooEarlyError as error:
         when = time_text(point)
         if error.oldest:
-            raise CommandError(
-                f"no data is left from {when}", hint=_oldest_text(error.revision, error.oldest)
-            ) from None
+            raise HistoryGoneError(f"no data is left from {when}", error.revision, error.oldest) from None
         hint = (
             f"it did not record times then; use a revision instead, from {error.revision} on: `history KEY` lists them"
         )
@@ -68,9 +75,4 @@ async def compaction_error(channel: Channel, key: bytes, range_end: bytes = b"")
     """The error for a revision that the server has refused to read because it was compacted."""
     oldest = await oldest_revision(channel, key, range_end)
     times = await known_times(channel, [oldest])
-    return CommandError(CompactedError.text, hint=_oldest_text(oldest, times.get(oldest)))
-
-
-def _oldest_text(revision: int, time: datetime | None) -> str:
-    when = f", from {time_text(time)}" if time else ""
-    return f"the oldest revision that is left is {revision}{when}"
+    return HistoryGoneError(CompactedError.text, oldest, times.get(oldest))

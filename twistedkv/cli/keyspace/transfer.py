@@ -5,11 +5,11 @@ from __future__ import annotations
 import io
 import os
 import sys
-from collections import deque
-from collections.abc import Iterator
+from collections.abc import AsyncIterator, Sequence
 from contextlib import ExitStack
+from itertools import islice
 from pathlib import Path
-from typing import BinaryIO, cast
+from typing import Any, BinaryIO, Final, cast
 
 import click
 
@@ -17,15 +17,19 @@ from twistedkv.cli.arguments import revision_option
 from twistedkv.cli.command import Command
 from twistedkv.cli.failures import CommandError, Status
 from twistedkv.cli.files import STREAM, open_output, seekable_input
-from twistedkv.cli.keyspace.copying import LEASE_ADVICE, CopyCounts, copy_after_asking, write_items
+from twistedkv.cli.keyspace.review import Flags, Review, Wording, live_leases_option, show_all_option, show_secrets_option
 from twistedkv.cli.keyspace.revisions import parse_past_time, resolve_point
 from twistedkv.cli.keyspace.scan import Scan
 from twistedkv.cli.session import run_connected
 from twistedkv.cli.terminal import key_count, progress, prompting
 from twistedkv.client.transport.channel import Channel
+from twistedkv.keyspace.plans.kinds import plan_import
 from twistedkv.keyspace.records import Format, RecordError, json_format, yaml_format
 from twistedkv.keyspace.syntax import CHUNK
-from twistedkv.keyspace.transfer import Item, KeyWriter, Source, batches_of, export_keys
+from twistedkv.keyspace.transfer import Source, export_keys
+from twistedkv.pb.kv_pb2 import KeyValue
+
+_BATCH_KEYS: Final = 2000  # that are read from a file at a time
 
 
 @click.command(cls=Command)
@@ -84,31 +88,16 @@ async def _write_all(
     return count, leased, scan.revision
 
 
-def _items(source: Source, path: Path) -> Iterator[Item]:
+async def _batches(source: Source, path: Path) -> AsyncIterator[Sequence[KeyValue]]:
     """The keys to import. ``path`` is the file, or a copy of it."""
     with open(path, "rb", buffering=CHUNK) as file:
-        yield from source.items(cast(io.BufferedReader, file))
-
-
-def _report_leases(source: Source) -> bool:
-    """Print how many keys had a lease, and return whether they were skipped without --without-leases."""
-    if not source.leased or source.with_leases is not None:
-        return False
-    click.echo(f"Skipped {key_count(source.leased)} with a lease. {LEASE_ADVICE.format(verb='import')}")
-    return True
-
-
-async def _copy(writer: KeyWriter, items: Iterator[Item], counts: CopyCounts, is_dry: bool) -> None:
-    """Compare all items, and write those that differ unless ``is_dry``."""
-    batches = batches_of(items)
-    with progress("Comparing" if is_dry else "Importing", "keys") as report:
+        records = source.records(cast(io.BufferedReader, file))
         while True:
             with prompting():  # reading may block
-                batch = next(batches, None)
-            if batch is None:
-                break
-            await write_items(writer, batch, counts, is_dry)
-            report(counts.total, 0)
+                batch = list(islice(records, _BATCH_KEYS))
+            if not batch:
+                return
+            yield batch
 
 
 @click.command("import", cls=Command)
@@ -127,14 +116,18 @@ async def _copy(writer: KeyWriter, items: Iterator[Item], counts: CopyCounts, is
     type=click.Choice(["keys", "values"]),
     help="Turn nested JSON into keys such as db/host, or store it as JSON values.",
 )
-def import_(
-    file: str, yes: bool, dry_run: bool, old: str, new: str | None, with_leases: bool | None, nested: str | None
-) -> Status:
-    """Import keys from a JSON, YAML or .env file.
+@live_leases_option
+@show_all_option
+@show_secrets_option
+def import_(file: str, old: str, new: str | None, nested: str | None, **chosen: Any) -> Status:
+    """Import keys from a JSON, YAML, TOML, INI or .env file.
 
     Reads the output of `tkv export`, `etcdctl get -w json` and `consul kv export`, or settings with names and
     values. Shows what would change, and asks before importing. Other keys are kept. If the file is invalid, nothing is
-    imported. To resume an interrupted import, repeat the command.
+    imported. The import stops if somebody changes one of its keys in the meantime. To resume it, repeat the command.
+
+    Keys that had a lease in the export, and existing keys with a live lease, are skipped. The exit status is then 1,
+    unless you pass --without-leases.
 
     \b
     Examples:
@@ -143,23 +136,14 @@ def import_(
       tkv import .env --to=/shop/
       tkv --profile=old export | tkv --profile=new import --yes
     """
-    source = Source(file, os.fsencode(old), os.fsencode(old if new is None else new), with_leases, nested)
+    source = Source(file, os.fsencode(old), os.fsencode(old if new is None else new), None, nested)
+    review = Review(Wording(verb="import"), Flags(can_ask=file != STREAM, **chosen))
 
     async def work(channel: Channel) -> Status:
-        writer = KeyWriter(channel)
         with ExitStack() as stack:
             with prompting():  # a pipe may be slow
                 path = stack.enter_context(seekable_input(file))
-                if yes and not dry_run:  # otherwise the comparison finds an invalid record before anything is written
-                    deque(_items(source, path), maxlen=0)
-            return await copy_after_asking(
-                lambda counts, is_dry: _copy(writer, _items(source, path), counts, is_dry),
-                "import",
-                lambda: _report_leases(source),
-                yes=yes,
-                dry_run=dry_run,
-                can_ask=file != STREAM,
-            )
+            return await review.run(channel, lambda planner: plan_import(planner, _batches(source, path)))
 
     try:
         return run_connected(work)

@@ -1,0 +1,56 @@
+"""The lines that show a plan: its changes, its warnings, and the keys that it leaves out."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from twistedkv.cli.keyspace.diff import difference_lines
+from twistedkv.cli.terminal import key_count, printable, styled
+from twistedkv.keyspace.comparing import Difference
+from twistedkv.keyspace.plans.plan import Change, Omitted, Plan
+from twistedkv.keyspace.secrecy import looks_secret
+
+_INDENT: Final = "    "
+
+
+def change_lines(change: Change, *, hides_secrets: bool) -> Iterator[str]:
+    """A change as ``diff`` prints it, and what happens to the key's lease."""
+    sides = [each for each in (change.before, change.after) if each is not None]
+    is_hidden = hides_secrets and any(looks_secret(change.key, each.value) for each in sides)
+    is_same = len(sides) == 2 and sides[0].value == sides[1].value  # only its lease changes
+    yield from difference_lines(Difference(change.key, change.before, change.after), is_hidden or is_same)
+    if is_hidden:
+        yield styled(f"{_INDENT}(the value looks like a secret; --show-secrets shows it)", dim=True)
+    note = _lease_note(change)
+    if note:
+        yield styled(f"{_INDENT}({note})", fg="cyan")
+
+
+def _lease_note(change: Change) -> str:
+    if change.before is not None and change.before.lease:
+        if change.after is None:
+            return "has a live lease; its program may lose a lock or a registration"
+        return "keeps its lease"
+    if change.loses_lease:
+        return "had a lease, but will never expire"
+    if change.after is not None and change.after.lease:
+        return "gets a lease, and expires with it"
+    return ""
+
+
+def warning_lines(plan: Plan) -> Iterator[str]:
+    """The warnings about values that the plan would break."""
+    for key, warning in plan.warnings.items():
+        yield f"Warning: {printable(key)}: {warning}"
+    others = plan.warning_count - len(plan.warnings)
+    if others:
+        yield f"Warning: the same kind of problem affects another {key_count(others)}."
+
+
+def omitted_names(omitted: Omitted) -> Iterator[str]:
+    """The first keys that are left out for one reason."""
+    for key in omitted.keys:
+        yield _INDENT + printable(key)
+    if omitted.count > len(omitted.keys):
+        yield f"{_INDENT}… and {omitted.count - len(omitted.keys):,} more"

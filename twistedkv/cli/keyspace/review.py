@@ -1,0 +1,240 @@
+"""How a command changes many keys: it shows a plan, asks, applies exactly that plan, and reports."""
+
+from __future__ import annotations
+
+import shlex
+import sys
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from typing import Final
+
+import click
+
+from twistedkv.cli.command import settings
+from twistedkv.cli.failures import CommandError, Status
+from twistedkv.cli.keyspace.preview import change_lines, omitted_names, warning_lines
+from twistedkv.cli.output import write_lines
+from twistedkv.cli.terminal import key_count, printable, progress, prompting
+from twistedkv.client.transport.channel import Channel
+from twistedkv.errors import KVError
+from twistedkv.keyspace.comparing import REPEATABLE_TXN
+from twistedkv.keyspace.plans.applying import Application, StoppedError
+from twistedkv.keyspace.plans.plan import Action, Change, Plan, Reason
+from twistedkv.keyspace.plans.planner import Leases, Planner
+from twistedkv.pb import rpc_pb2 as pb
+from twistedkv.pb.keys import prefix_range
+
+AGAIN: Final = "run the command again to see what would change now"
+
+_LEASE_REASONS: Final = (Reason.LIVE_LEASE, Reason.HAD_LEASE)
+_SKIPPED: Final = {
+    Reason.LIVE_LEASE: (
+        "Skipped {keys} with a live lease, such as a lock of a running program. "
+        "Add --live-leases to include them, or --without-leases to leave them out."
+    ),
+    Reason.HAD_LEASE: (
+        "Skipped {keys} {had_lease}. Add --with-leases to {write} them, or --without-leases to leave them out."
+    ),
+    Reason.FORBIDDEN: "Skipped {keys} that you may not change. `tkv whoami` shows your user and roles.",
+    Reason.TOO_LARGE: "Skipped {keys} whose values are too large for the server.",
+}
+
+live_leases_option = click.option(
+    "--live-leases", is_flag=True, help="Also change keys that have a live lease. They keep their lease."
+)
+show_all_option = click.option("--show-all", is_flag=True, help="Show all changes, not only the first 100.")
+show_secrets_option = click.option("--show-secrets", is_flag=True, help="Show values that look like secrets.")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Flags:
+    """What the user has asked for.
+
+    Attributes:
+        with_leases: None if the user has passed neither --with-leases nor --without-leases.
+        can_ask: false if standard input has the data.
+    """
+
+    yes: bool
+    dry_run: bool = False
+    with_leases: bool | None = None
+    live_leases: bool = False
+    show_all: bool = False
+    show_secrets: bool = False
+    can_ask: bool = True
+
+    @property
+    def has_preview(self) -> bool:
+        """Whether the changes are shown."""
+        return self.dry_run or not self.yes
+
+
+@dataclass(kw_only=True)
+class Wording:
+    """The lines of a command that copies keys. Other commands override them. Scripts read these lines.
+
+    Attributes:
+        write: what the command does to a key that had a lease.
+        skips_to_stderr: where the keys that are left out are listed.
+    """
+
+    verb: str
+    write: str = "import"
+    had_lease: str = "with a lease"
+    skips_to_stderr: bool = False
+
+    async def planned(self, plan: Plan) -> str:
+        """The line below the changes in a preview."""
+        return f"{key_count(plan.count + plan.same)}: {_counts(plan)}."
+
+    def applied(self, plan: Plan, revision: int) -> str:
+        """The line after the last transaction, which has this revision."""
+        return f"{self.verb.capitalize()}ed {key_count(plan.count)}: {_counts(plan)}."
+
+
+def _counts(plan: Plan) -> str:
+    return f"{plan.counts[Action.CREATE]:,} new, {plan.counts[Action.CHANGE]:,} changed, {plan.same:,} unchanged"
+
+
+@dataclass
+class Review:
+    """Takes the user through one plan.
+
+    Attributes:
+        report_others: prints the keys that the command cannot pass to a plan, and returns whether that is an error.
+    """
+
+    wording: Wording
+    flags: Flags
+    report_others: Callable[[], bool] = lambda: False
+    _lines: list[str] = field(default_factory=list, init=False)  # of all changes, for --show-all
+
+    async def run(self, channel: Channel, make_plan: Callable[[Planner], Awaitable[Plan]]) -> Status:
+        """Make a plan, and carry it out if the user agrees. Returns the exit status."""
+        with progress("Comparing", "keys") as report:
+            planner = Planner(
+                channel=channel,
+                leases=Leases(live=self.flags.live_leases, ended=bool(self.flags.with_leases)),
+                limit_bytes=None,
+                request_bytes=settings().max_request_bytes,
+                on_change=self.note,
+                report=report,
+            )
+            plan = await make_plan(planner)
+        return await self.carry_out(plan, lambda: self._apply(channel, plan))
+
+    def note(self, change: Change) -> None:
+        """Must get each change of the plan."""
+        if self.flags.show_all and self.flags.has_preview:
+            self._lines += self._change_lines(change)
+
+    async def carry_out(self, plan: Plan, apply: Callable[[], Awaitable[None]]) -> Status:
+        """Show a plan, ask, and call ``apply``, which prints what it has done. Returns the exit status."""
+        if not self.flags.has_preview:
+            self._warn(plan)
+            await apply()
+            return self._report_skipped(plan)
+        await self._show(plan)
+        status = self._report_skipped(plan)
+        if self.flags.dry_run:
+            return Status.OK
+        if not plan.count:
+            return status
+        if not self.flags.can_ask or not sys.stdin.isatty():
+            click.echo(f"Nothing was changed. Add --yes to {self.wording.verb} the keys.")
+            return Status.ERROR
+        with prompting():
+            is_confirmed = click.confirm(f"{self.wording.verb.capitalize()} the keys?")
+        if not is_confirmed:
+            click.echo("Nothing was changed.")
+            return Status.INTERRUPTED
+        await apply()
+        return status
+
+    @contextmanager
+    def applying(self, plan: Plan, done: Callable[[], int]) -> Iterator[Callable[[], None]]:
+        """Provide a function that shows how many keys are ``done``, and say how to go on after a failure."""
+        try:
+            with progress(f"{self.wording.verb.capitalize()}ing", "keys") as report:
+                yield lambda: report(done(), plan.count)
+        except StoppedError as error:
+            raise CommandError(error.text, hint=AGAIN) from None
+        except (Exception, KeyboardInterrupt):
+            if plan.count:  # also if none is done: the server may have applied a request that it has not answered
+                click.echo(f"Stopped after {key_count(done())}. Run the command again to continue.", err=True)
+            raise
+
+    async def _apply(self, channel: Channel, plan: Plan) -> None:
+        way_back = await _way_back(channel, plan, self.flags.live_leases)
+        application = Application(channel, plan)
+        try:
+            with self.applying(plan, lambda: application.done) as report:
+                async for _ in application.transactions():
+                    report()
+            click.echo(self.wording.applied(plan, application.receipt.last_revision))
+        finally:
+            if application.done and way_back:
+                click.echo(f"To take this back: {way_back}", err=True)
+
+    async def _show(self, plan: Plan) -> None:
+        if self.flags.show_all:
+            write_lines(self._lines)
+        else:
+            write_lines(line for change in plan.shown for line in self._change_lines(change))
+            if plan.count > len(plan.shown):
+                click.echo(f"… and {plan.count - len(plan.shown):,} more. Add --show-all to see all changes.")
+        click.echo(await self.wording.planned(plan))
+        if len(plan.parts) > 1:
+            click.echo(f"That takes {len(plan.parts):,} transactions, so other clients can see a part of the change.")
+        self._warn(plan)
+
+    def _change_lines(self, change: Change) -> Iterator[str]:
+        return change_lines(change, hides_secrets=not self.flags.show_secrets)
+
+    def _warn(self, plan: Plan) -> None:
+        for line in warning_lines(plan):
+            click.echo(line, err=True)
+
+    def _report_skipped(self, plan: Plan) -> Status:
+        """Print the keys that are left out. That is an error, unless the user has asked for it."""
+        is_error = self.report_others()
+        wording = self.wording
+        for reason, omitted in plan.omitted.items():
+            if reason in _LEASE_REASONS and self.flags.with_leases is False:
+                continue
+            is_error = True
+            if reason is Reason.TOO_LARGE and omitted.count == 1:
+                click.echo(f"Skipped {printable(omitted.keys[0])}: its value is too large for the server", err=True)
+                continue
+            keys = key_count(omitted.count)
+            title = _SKIPPED[reason].format(keys=keys, had_lease=wording.had_lease, write=wording.write)
+            click.echo("\n".join([title, *omitted_names(omitted)]), err=wording.skips_to_stderr)
+        return Status.ERROR if is_error else Status.OK
+
+
+async def _way_back(channel: Channel, plan: Plan, has_live_leases: bool) -> str:
+    """The command that reverts a plan; "" if the keys' name cannot be typed, or the user may not read their folder."""
+    place = printable(plan.place)
+    if not plan.count or place.encode() != plan.place:
+        return ""
+    chosen = settings()
+    words = ["tkv"]
+    if "profile" in chosen.given:  # without them, the command would revert the keys of another cluster
+        words.append(f"--profile={chosen.profile}")
+    if "endpoints" in chosen.given:
+        words.append(f"--endpoints={','.join(chosen.endpoints)}")
+    words += ["revert", f"--to={plan.revision}"]
+    if has_live_leases:
+        words.append("--live-leases")
+    if plan.count > 1:
+        words.append("--prefix")
+        start, end = prefix_range(plan.place)
+        try:  # the server checks the permission for the branch that it does not run, too
+            read = pb.RequestOp(request_range=pb.RangeRequest(key=start, range_end=end, count_only=True))
+            await channel.unary(REPEATABLE_TXN, pb.TxnRequest(failure=[read]))
+        except KVError:
+            return ""
+    if place.startswith("-"):
+        words.append("--")
+    return shlex.join([*words, place])
