@@ -46,7 +46,7 @@ class V2Scenarios:
         for path, body in _KEYS.items():
             self.set(path, body)
         said = self.run_command("v2", "export", "--prefix=/old/", status=1).stdout
-        self.assertIn("+ /old/a/b\n", said)
+        self.assertIn("+ /old/a/b  1\n", said)
         self.assertIn("4 keys: 4 new, 0 changed, 0 unchanged.\nNothing was changed. Add --yes", said)
         self.assertEqual(self.v3_keys(), {})
         self.tkv("v2", "export", "--prefix=/old/", "--yes")
@@ -54,7 +54,7 @@ class V2Scenarios:
         self.assertEqual(self.v3_keys("/old"), {f"/old{path}": value for path, value in copied.items()})
         self.set("/a/b", "value=2")
         self.assertIn(
-            "~ /old/a/b\n4 keys: 0 new, 1 changed, 3 unchanged.",
+            "~ /old/a/b\n    - 1\n    + 2\n4 keys: 0 new, 1 changed, 3 unchanged.",
             self.run_command("v2", "export", "--prefix=/old", status=1).stdout,
         )
         self.assertIn("Deleted all data", self.tkv("v2", "delete", "--yes"))
@@ -82,6 +82,18 @@ class V2Scenarios:
         self.tkv("v2", "import", "--yes")
         for path, ttl_s in (("/key", 500), ("/directory/later", 300)):
             self.assertTrue(ttl_s - 60 < (self.node(path) or {}).get("ttl", 0) <= ttl_s + 4, path)
+
+    def test_import_over_a_key_that_expires(self) -> None:
+        """A v2 key with a TTL is only replaced on request, and keeps its TTL."""
+        self.start_with_v2()
+        self.set("/lock", "value=theirs&ttl=500")
+        self.put_all({"/lock": "ours"})
+        self.assertIn("--live-leases", self.run_command("v2", "import", "--yes", status=1).stdout)
+        self.tkv("v2", "import", "--yes", "--without-leases")
+        self.assertEqual(self.node("/lock")["value"], "theirs")
+        self.tkv("v2", "import", "--yes", "--live-leases")
+        self.assertEqual(self.node("/lock")["value"], "ours")
+        self.assertIn("ttl", self.node("/lock"))
 
     def test_hidden_keys(self) -> None:
         """twistedkv lists hidden keys on request. Those of etcd have to be named."""
@@ -119,7 +131,7 @@ class V2Scenarios:
             "Skipped 1 key (directory that is not UTF-8, with all its keys): /\ufffd",
         ):
             self.assertIn(f"{line}\n", done.stdout)
-        self.assertEqual(done.stderr, "Skipped /large: its value is too large for the server\n")
+        self.assertIn("Skipped /large: its value is too large for the server\n", done.stderr)
 
         self.put_all({"/a//b": "x", "/a/../b": "x", "/a/": "x", "plain": "x", "/bytes": b"\xff", "/taken": "x"})
         self.put_all({"/ok/below": "x", "/new": "x"})

@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import os
+import pty
 import signal
 import subprocess
 import sys
+from collections.abc import Callable
+from functools import partial
 
 from tests.support.clients.twistedkvctl import CommandCase
 from tests.support.commands.v2 import V2Scenarios
@@ -45,6 +48,36 @@ class V2Tests(V2Scenarios, CommandCase):
             said = process.stderr.read()
             os.kill(self.server.pid, signal.SIGCONT)
         return said
+
+    def answer_after(self, meanwhile: Callable[[], object], *arguments: str) -> str:
+        """Run a command on a terminal, and agree after something has happened. Returns its errors."""
+        ours, theirs = pty.openpty()
+        self.addCleanup(os.close, ours)
+        command = [sys.executable, "-m", "twistedkv.cli", "v2", *arguments]
+        process = subprocess.Popen(command, env=self.environment(), stdin=theirs, stdout=theirs, stderr=subprocess.PIPE)
+        self.addCleanup(process.wait)
+        self.addCleanup(process.kill)
+        os.close(theirs)
+        shown = b""
+        while b"[y/N]" not in shown:
+            shown += os.read(ours, 4096)
+        meanwhile()
+        os.write(ours, b"y\n")
+        return process.communicate(timeout=120)[1].decode()
+
+    def test_somebody_writes_during_the_question(self) -> None:
+        """No command overwrites or deletes what was written after its preview."""
+        self.start_with_v2()
+        self.put_all({"/a/key": "v3"})
+        for value in ("created", "changed"):
+            self.assertIn("somebody else", self.answer_after(partial(self.set, "/a/key", f"value={value}"), "import"))
+            self.assertEqual(self.node("/a/key")["value"], value)
+        self.assertIn("somebody else", self.answer_after(partial(self.put_all, {"/a/key": "theirs"}), "export"))
+        self.assertEqual(self.v3_keys(), {"/a/key": "theirs"})
+        self.assertIn("somebody else", self.answer_after(partial(self.set, "/a/new"), "delete", "/a"))
+        self.assertIsNotNone(self.node("/a/new"))
+        self.assertEqual(self.answer_after(lambda: None, "delete", "/a"), "")
+        self.assertIsNone(self.node("/a"))
 
     def test_without_the_v2_api(self) -> None:
         """If the v2 API is off, the commands say so."""

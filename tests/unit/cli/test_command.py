@@ -146,6 +146,9 @@ class NameTests(SynchronousTestCase):
             ("comp", "5"): "No such command 'comp'. Did you mean 'compaction' or 'completion'?",
             ("member", "lst"): "No such command 'lst'. Did you mean 'list'?",
             ("--rev=2", "gett", "a"): "No such command 'gett'. Did you mean 'get'?",
+            ("set", "a", "1"): "No such command 'set'. Did you mean 'put'?",
+            ("GET", "a"): "No such command 'GET'. Did you mean 'get'?",
+            ("rmdir", "a"): "No such command 'rmdir'. Did you mean 'del --prefix'?",
             ("xyzzy",): "No such command 'xyzzy'.",
         }.items():
             result = self.run_main(*words)

@@ -128,9 +128,14 @@ class _Editing:
                 return None
             pairs = response.responses[0].response_range.kvs
             current = pairs[0] if pairs else KeyValue()
-            click.echo("Not saved. The value has changed in the meantime:", err=True)
+            what = "The value has changed" if pairs else "The key was deleted"
+            click.echo(f"Not saved. {what} in the meantime:", err=True)
             for line in value_changes(seen.value, current.value):
                 click.echo(f"    {line}", err=True)
+            if seen.lease and not current.lease:
+                click.echo("The key has lost its lease. If you save your text, it will never expire.", err=True)
+            elif current.lease != seen.lease:
+                click.echo("The key now has the lease of another program, and expires with it.", err=True)
             answer = _ask_about_conflict()
             if answer == "cancel":
                 raise CommandError("not saved")

@@ -17,7 +17,7 @@ from twistedkv.cli.failures import CommandError, Status
 from twistedkv.cli.keyspace.scan import Scan
 from twistedkv.cli.output import write_lines
 from twistedkv.cli.session import open_channel, run_connected
-from twistedkv.cli.terminal import progress
+from twistedkv.cli.terminal import printable, progress
 from twistedkv.client import methods
 from twistedkv.client.kv.txn import split_into_txns
 from twistedkv.client.kv.watcher import Watcher, cancel_error
@@ -26,11 +26,12 @@ from twistedkv.errors import Code, KVError
 from twistedkv.keyspace.comparing import REPEATABLE_TXN
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.keys import prefix_range
-from twistedkv.pb.kv_pb2 import Event
+from twistedkv.pb.kv_pb2 import Event, KeyValue
 from twistedkv.waiting.periodic import PeriodicCall
 
 _REPORT_INTERVAL_S: Final = 30.0
 _PAUSE_S: Final = 1.0  # between attempts to reach the destination
+_NO_LEASES: Final = "Warning: keys such as {key} are copied without their lease. If the mirror stops, they never expire."
 
 
 @click.command("make-mirror", cls=Command, example="make-mirror --prefix config/ https://10.1.0.1:2379")
@@ -63,6 +64,8 @@ def make_mirror(
 
     Copies all keys to DESTINATION, and then each change. With --rev, copies only the changes from that revision on.
     Prints the number of copied changes every 30 seconds. Other keys at the destination are kept.
+
+    Leases are not copied, as with etcdctl. A key that expires is deleted at the destination only while this runs.
     """
     if dest_prefix and no_dest_prefix:
         text = "`--dest-prefix` and `--no-dest-prefix` cannot be set at the same time, choose one"
@@ -92,6 +95,7 @@ class _PrefixCopier:
     new_prefix: bytes
     max_txn_ops: int
     copied: int = 0
+    has_warned: bool = False  # about leases
 
     async def run(self, revision: int) -> None:
         """Copy the changes from ``revision`` on until this is cancelled; 0 copies all keys first."""
@@ -103,7 +107,7 @@ class _PrefixCopier:
         scan = Scan(self.source, self.prefix)
         with progress("Copying", "keys") as report:
             async for page in scan.pages():
-                await self._write([self._put(each.key, each.value) for each in page])
+                await self._write([self._put(each) for each in page])
                 report(self.copied, scan.count)
         return scan.revision
 
@@ -136,11 +140,14 @@ class _PrefixCopier:
 
     def _change(self, event: Event) -> pb.RequestOp:
         if event.type == Event.PUT:
-            return self._put(event.kv.key, event.kv.value)
+            return self._put(event.kv)
         return pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=self._new_key(event.kv.key)))
 
-    def _put(self, key: bytes, value: bytes) -> pb.RequestOp:
-        return pb.RequestOp(request_put=pb.PutRequest(key=self._new_key(key), value=value))
+    def _put(self, pair: KeyValue) -> pb.RequestOp:
+        if pair.lease and not self.has_warned:
+            self.has_warned = True
+            click.echo(_NO_LEASES.format(key=printable(pair.key)), err=True)
+        return pb.RequestOp(request_put=pb.PutRequest(key=self._new_key(pair.key), value=pair.value))
 
     def _new_key(self, key: bytes) -> bytes:
         return self.new_prefix + key[len(self.prefix) :]

@@ -26,8 +26,10 @@ from twistedkv.pb import rpc_pb2 as pb
 
 TIMEOUT_S: Final = 60.0  # for a directory with a million keys
 KEY_NOT_FOUND: Final = 100  # etcd's error codes
+COMPARE_FAILED: Final = 101
 NOT_FILE: Final = 102
 NOT_DIRECTORY: Final = 104
+KEY_EXISTS: Final = 105
 _UNAUTHORIZED: Final = 110
 _INVALID_FIELD: Final = 209
 
@@ -60,11 +62,13 @@ class V2Key(NamedTuple):
         path: with lone surrogates if it is not UTF-8; then the key cannot be requested.
         value: None for a directory. Like ``path``, it may have lone surrogates.
         end_s: when it expires, as ``time.monotonic()``; 0: never.
+        modified_index: of its last change.
     """
 
     path: str
     value: str | None
     end_s: int = 0
+    modified_index: int = 0
 
     @property
     def shown_path(self) -> str:
@@ -135,9 +139,10 @@ class V2Client:
         """The keys and directories in the root directory."""
         return (await self._read(V2Key("/", None)))[1]
 
-    async def set(self, path: str, value: bytes, end_s: int = 0) -> None:
-        """Create a key, or replace its value and expiry."""
+    async def set(self, path: str, value: bytes, end_s: int, seen_index: int) -> None:
+        """Create a key, or replace its value and expiry, if its ``modified_index`` is ``seen_index``; 0 for no key."""
         form: dict[str, bytes | int] = {"value": value}
+        form |= {"prevIndex": seen_index} if seen_index else {"prevExist": b"false"}
         if end_s:
             form["ttl"] = max(1, math.ceil(end_s - time.monotonic()))
         await self.request("PUT", f"/v2/keys{quote(path)}", urlencode(form))
@@ -217,4 +222,4 @@ def _key_of(node: Mapping[str, Any], latest_s: int) -> V2Key:
     ttl_s = node.get("ttl", 0)
     ends_s = [end_s for end_s in (math.ceil(time.monotonic()) + ttl_s if ttl_s else 0, latest_s) if end_s]
     value = None if node.get("dir") else node.get("value", "")
-    return V2Key(node.get("key", "/"), value, min(ends_s, default=0))
+    return V2Key(node.get("key", "/"), value, min(ends_s, default=0), node.get("modifiedIndex", 0))

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import os
 import sys
+from collections.abc import Callable
 from contextlib import aclosing
 from functools import partial
-from typing import Final
+from typing import Any, Final
 from urllib.parse import quote
 
 import click
@@ -15,11 +16,11 @@ from twistedkv.admin.servers import get_cluster_status
 from twistedkv.cli.command import Group, settings
 from twistedkv.cli.connections.target import Target
 from twistedkv.cli.failures import CommandError, Status
-from twistedkv.cli.keyspace.copying import copy_after_asking
+from twistedkv.cli.keyspace.review import AGAIN, Flags, Review, Wording, live_leases_option, show_all_option, show_secrets_option
 from twistedkv.cli.session import connected
 from twistedkv.cli.terminal import key_count, prompting
 from twistedkv.cli.v2.client import V2Client, current_endpoint, is_text, v2_client
-from twistedkv.cli.v2.copying import Exporter, Importer
+from twistedkv.cli.v2.copying import Importer, SkippedKeys, plan_export
 from twistedkv.client.transport.channel import Channel
 from twistedkv.state.cluster.versions import major_minor
 
@@ -29,9 +30,25 @@ _HIDDEN: Final = (
     "`tkv v2 {verb} /_name`."
 )
 
-_prefix_option = click.option("--prefix", default="", help="Prefix of the v3 keys, which is followed by the v2 path.")
-_yes_option = click.option("-y", "--yes", is_flag=True, help="Copy without a preview or confirmation.")
-_dry_run_option = click.option("--dry-run", is_flag=True, help="Only show what would change.")
+_COPY_OPTIONS: Final = (
+    click.option("--prefix", default="", help="Prefix of the v3 keys, which is followed by the v2 path."),
+    click.option("-y", "--yes", is_flag=True, help="Copy without a preview or confirmation."),
+    click.option("--dry-run", is_flag=True, help="Only show what would change."),
+    live_leases_option,
+    click.option("--without-leases", is_flag=True, help="Skip keys that have a live lease without an error."),
+    show_all_option,
+    show_secrets_option,
+)
+
+
+def _copy_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    for option in reversed(_COPY_OPTIONS):
+        command = option(command)
+    return command
+
+
+def _review(verb: str, skipped: SkippedKeys, without_leases: bool, **chosen: Any) -> Review:
+    return Review(Wording(verb=verb), Flags(with_leases=False if without_leases else None, **chosen), skipped.report)
 
 
 @click.group(cls=Group)
@@ -45,11 +62,9 @@ def v2() -> None:
 
 @v2.command()
 @click.argument("key", default="/")
-@_prefix_option
-@_yes_option
-@_dry_run_option
+@_copy_options
 @connected
-async def export(channel: Channel, key: str, prefix: str, yes: bool, dry_run: bool) -> Status:
+async def export(channel: Channel, key: str, prefix: str, **chosen: Any) -> Status:
     """Copy v2 keys to v3 keys.
 
     Copies KEY, or all keys below the directory KEY. The v2 key /a/b becomes the v3 key /a/b with the same value, like
@@ -66,25 +81,22 @@ async def export(channel: Channel, key: str, prefix: str, yes: bool, dry_run: bo
     top = _path_of(key)
 
     async with aclosing(v2_client(channel, await current_endpoint(channel))) as client:
-        exporter = Exporter(channel, client, top, _without_slash(prefix))
-        status = await copy_after_asking(
-            exporter.copy, "export", exporter.skipped.report, yes=yes, dry_run=dry_run, can_ask=True
-        )
+        skipped = SkippedKeys()
+        make_plan = partial(plan_export, client.keys(top), _without_slash(prefix), skipped)
+        status = await _review("export", skipped, **chosen).run(channel, make_plan)
         if top == "/" and not await client.lists_hidden():
             click.echo(_HIDDEN.format(verb="export"))
         return status
 
 
 @v2.command("import")
-@_prefix_option
-@_yes_option
-@_dry_run_option
+@_copy_options
 @connected
-async def import_(channel: Channel, prefix: str, yes: bool, dry_run: bool) -> Status:
+async def import_(channel: Channel, prefix: str, **chosen: Any) -> Status:
     """Copy v3 keys to v2 keys.
 
     Copies all v3 keys whose name is a path such as /a/b after PREFIX. The path becomes the v2 key. A key with a lease
-    gets its remaining time as TTL.
+    gets its remaining time as TTL. An existing v2 key with a TTL counts as a key with a live lease.
 
     Shows what would change, and asks before copying. Other v2 keys are kept. To resume after an interruption, repeat
     the command.
@@ -95,11 +107,11 @@ async def import_(channel: Channel, prefix: str, yes: bool, dry_run: bool) -> St
     """
     endpoint = await current_endpoint(channel)
     connect = partial(V2Client, channel, endpoint, Target.of(settings()))
-    async with aclosing(Importer(channel, connect, _without_slash(prefix))) as importer:
+    skipped = SkippedKeys()
+    review = _review("import", skipped, **chosen)
+    async with aclosing(Importer(channel, connect, _without_slash(prefix), review, skipped)) as importer:
         await _check_versions(channel, importer.clients[0])
-        return await copy_after_asking(
-            importer.copy, "import", importer.skipped.report, yes=yes, dry_run=dry_run, can_ask=True
-        )
+        return await importer.run()
 
 
 @v2.command()
@@ -119,23 +131,25 @@ async def delete(channel: Channel, key: str, yes: bool) -> None:
         if top == "/":
             await _delete_all(client, yes)
         else:
-            what = f"{key_count(await _count_keys(client, top))} at {top}"
-            _confirm_deletion(what, yes)
+            seen = await _contents(client, top)
+            what = f"{key_count(len(seen))} at {top}"
+            await _confirm_deletion(client, top, seen, what, yes)
             await client.delete(top)
             click.echo(f"Deleted {what}.")
 
 
-async def _count_keys(client: V2Client, top: str) -> int:
-    return sum([1 async for _ in client.keys(top)])
+async def _contents(client: V2Client, top: str) -> list[int]:
+    """A hash of the name and value of each key."""
+    return [hash((each.path, each.value)) async for each in client.keys(top)]
 
 
 async def _delete_all(client: V2Client, yes: bool) -> None:
     users = [each["user"] for each in (await client.request("GET", "/v2/auth/users")).get("users") or ()]
     roles = [each["role"] for each in (await client.request("GET", "/v2/auth/roles")).get("roles") or ()]
     roles.remove("root")  # always exists
-    keys = await _count_keys(client, "/")
-    everything = f"all data of the v2 API (keys: {keys:,}, users: {len(users):,}, roles: {len(roles):,})"
-    _confirm_deletion(everything, yes)
+    seen = await _contents(client, "/")
+    everything = f"all data of the v2 API (keys: {len(seen):,}, users: {len(users):,}, roles: {len(roles):,})"
+    await _confirm_deletion(client, "/", seen, everything, yes)
     unnamed = []
     for each in await client.top_keys():
         if is_text(each.path):
@@ -154,8 +168,8 @@ async def _delete_all(client: V2Client, yes: bool) -> None:
         click.echo(_HIDDEN.format(verb="delete"))
 
 
-def _confirm_deletion(what: str, yes: bool) -> None:
-    """Ask whether to delete something, and end the command unless the user agrees."""
+async def _confirm_deletion(client: V2Client, top: str, seen: list[int], what: str, yes: bool) -> None:
+    """Ask whether to delete something. End the command if the user declines, or a key was written in the meantime."""
     if yes:
         return
     if not sys.stdin.isatty():
@@ -163,6 +177,9 @@ def _confirm_deletion(what: str, yes: bool) -> None:
         raise click.exceptions.Exit(Status.ERROR)
     with prompting():
         click.confirm(f"Delete {what}?", abort=True)
+    now = {hash((each.path, each.value)) async for each in client.keys(top) if each.value is not None}
+    if not now.issubset(seen):
+        raise CommandError("nothing was changed: somebody else has written a key in the meantime", hint=AGAIN)
 
 
 def _path_of(text: str) -> str:

@@ -5,26 +5,37 @@ from __future__ import annotations
 import math
 import re
 import time
-from collections.abc import Callable, Sequence
-from enum import Enum, auto
-from itertools import chain
-from typing import Final
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from typing import Final, TypeVar
 
 import click
 from twisted.internet.defer import Deferred, FirstError, gatherResults
 
-from twistedkv.cli.keyspace.copying import CopyCounts, write_items
+from twistedkv.cli.failures import Status
+from twistedkv.cli.keyspace.review import Review
 from twistedkv.cli.keyspace.scan import Scan
 from twistedkv.cli.terminal import key_count, printable, progress
-from twistedkv.cli.v2.client import NOT_DIRECTORY, NOT_FILE, V2Client, V2Key, V2RequestError, is_text
+from twistedkv.cli.v2.client import (
+    COMPARE_FAILED,
+    KEY_EXISTS,
+    KEY_NOT_FOUND,
+    NOT_DIRECTORY,
+    NOT_FILE,
+    V2Client,
+    V2Key,
+    V2RequestError,
+    is_text,
+)
 from twistedkv.client import methods
 from twistedkv.client.transport.channel import Channel
-from twistedkv.keyspace.transfer import Item, KeyWriter, batches_of
+from twistedkv.keyspace.plans.applying import StoppedError
+from twistedkv.keyspace.plans.plan import Change, Plan, Reason
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.kv_pb2 import KeyValue
 
+T = TypeVar("T")
+
 _CONNECTIONS: Final = 16  # each write waits for the disk, and the v2 API has no transactions
-_PAGE_KEYS: Final = 100  # exported at a time
 _MAX_NAMED: Final = 20
 _NOT_UTF8: Final = "not UTF-8"
 _EMPTY: Final = "empty directory"
@@ -43,11 +54,6 @@ class SkippedKeys:
         names = self._names.setdefault(reason, [])
         if len(names) < _MAX_NAMED:
             names.append(name)
-
-    def clear(self) -> None:
-        """Forget everything, because the keys are read again."""
-        self._counts.clear()
-        self._names.clear()
 
     def report(self) -> bool:
         """Print a line for each reason, and return whether any value is missing from the copy."""
@@ -93,43 +99,46 @@ class Exporter:
             await write_items(self._writer, batch, counts, is_dry)
 
 
-class _Outcome(Enum):
-    NEW = auto()
-    CHANGED = auto()
-    SAME = auto()
-    CONFLICT = auto()  # a directory has its name, or a key the name of one of its directories
-
-
 class Importer:
-    """Writes v3 keys to the v2 API, except those that it already has.
+    """Writes v3 keys to the v2 API, by the rules of a plan. A TTL counts as a live lease.
 
     Args:
         connect: opens a connection to the v2 API.
         prefix: the part of the keys before the path.
     """
 
-    def __init__(self, channel: Channel, connect: Callable[[], V2Client], prefix: bytes) -> None:
+    def __init__(
+        self, channel: Channel, connect: Callable[[], V2Client], prefix: bytes, review: Review, skipped: SkippedKeys
+    ) -> None:
         self.clients = [connect() for _ in range(_CONNECTIONS)]
-        self.skipped = SkippedKeys()
         self._channel = channel
         self._prefix = prefix
+        self._review = review
+        self._skipped = skipped
         self._paths: set[str] = set()  # of the keys so far
         self._ends_s: dict[int, int] = {}  # when leases end, by ID; 0 if they have ended
+        self._plan = Plan()  # for the preview; it has no transactions
+        self._writes: list[V2Key] = []  # each with the index of the key that it replaces
+        self._done = 0
 
     async def aclose(self) -> None:
         """Close all connections."""
         for client in self.clients:
             await client.aclose()
 
-    async def copy(self, counts: CopyCounts, is_dry: bool) -> None:
-        """Compare all keys, and write those that differ unless ``is_dry``."""
-        self.skipped.clear()
-        self._paths.clear()
+    async def run(self) -> Status:
+        """Compare all keys, and write those that differ if the user agrees."""
         scan = Scan(self._channel, self._prefix and self._prefix + b"/")
-        with progress("Comparing" if is_dry else "Importing", "keys") as report:
+        read = 0
+        with progress("Comparing", "keys") as report:
             async for page in scan.pages():
-                await self._write([key for pair in page if (key := await self._key_of(pair))], counts, is_dry)
-                report(counts.total, scan.count)
+                keys = [key for key in [await self._key_of(pair) for pair in page] if key]
+                found = await self._for_each(keys, _existing)
+                for key in keys:
+                    self._compare(key, found[key.path])
+                read += len(page)
+                report(read, scan.count)
+        return await self._review.carry_out(self._plan, self._apply)
 
     async def _key_of(self, pair: KeyValue) -> V2Key | None:
         """The v2 key for a v3 key. None if there cannot be one, or if its lease has just ended."""
@@ -157,45 +166,80 @@ class Importer:
             self._ends_s[lease] = math.ceil(time.monotonic()) + response.TTL if response.TTL > 0 else 0
         return self._ends_s[lease]
 
-    async def _write(self, keys: Sequence[V2Key], counts: CopyCounts, is_dry: bool) -> None:
-        """Write keys through all connections at the same time."""
-        parts = [keys[start::_CONNECTIONS] for start in range(_CONNECTIONS)]
-        writing = [
-            Deferred.fromCoroutine(_write_part(client, part, is_dry))
-            for client, part in zip(self.clients, parts, strict=True)
-        ]
+    def _compare(self, key: V2Key, existing: V2Key | None) -> None:
+        if existing is None:
+            self._add(key, None)
+        elif existing.value is None:
+            self._skipped.add("a v2 key is in the way", printable(self._prefix) + key.shown_path)
+        elif existing.value == key.value and (existing.end_s or not key.end_s):
+            self._plan.same += 1
+        elif existing.end_s and not self._review.flags.live_leases:
+            self._plan.omit(key.path.encode(), Reason.LIVE_LEASE)
+        else:
+            end_s = existing.end_s or key.end_s
+            self._add(key._replace(end_s=end_s, modified_index=existing.modified_index), existing)
+
+    def _add(self, key: V2Key, existing: V2Key | None) -> None:
+        change = Change(key.path.encode(), None if existing is None else _pair_of(existing), _pair_of(key))
+        self._plan.note(change)
+        self._review.note(change)
+        self._writes.append(key)
+
+    async def _apply(self) -> None:
+        async def write(client: V2Client, key: V2Key) -> None:
+            await client.set(key.path, _pair_of(key).value, key.end_s, key.modified_index)
+            self._done += 1
+            report()
+
+        with self._review.applying(self._plan, lambda: self._done) as report:
+            try:
+                await self._for_each(self._writes, write)
+            except V2RequestError as error:
+                if error.number not in (KEY_NOT_FOUND, COMPARE_FAILED, NOT_FILE, NOT_DIRECTORY, KEY_EXISTS):
+                    raise
+                raise StoppedError(self._done, self._plan.count, "somebody else has changed one of the keys") from None
+        click.echo(self._review.wording.applied(self._plan, 0))
+
+    async def _for_each(self, keys: Sequence[V2Key], call: Callable[[V2Client, V2Key], Awaitable[T]]) -> dict[str, T]:
+        """The results by path, through all connections at the same time.
+
+        After a refusal, the calls that have begun are completed, so that it is known what they have changed.
+        """
+        results: dict[str, T] = {}
+        refusals: list[V2RequestError] = []
+        waiting = iter(keys)
+
+        async def work(client: V2Client) -> None:
+            for key in waiting:
+                try:
+                    results[key.path] = await call(client, key)
+                except V2RequestError as error:
+                    refusals.append(error)
+                if refusals:
+                    return
+
+        working = [Deferred.fromCoroutine(work(client)) for client in self.clients]
         try:
-            outcomes = await gatherResults(writing, consumeErrors=True)
+            await gatherResults(working, consumeErrors=True)
         except FirstError as error:
-            for each in writing:
+            for each in working:
                 each.cancel()
             error.subFailure.raiseException()
-        for key, outcome in zip(chain(*parts), chain(*outcomes), strict=True):
-            match outcome:
-                case _Outcome.SAME:
-                    counts.same += 1
-                case _Outcome.CONFLICT:
-                    self.skipped.add("a v2 key is in the way", printable(self._prefix) + key.shown_path)
-                case _:
-                    counts.add(key.path.encode(), outcome is _Outcome.NEW, is_dry)
+        if refusals:
+            raise refusals[0]
+        return results
 
 
-async def _write_part(client: V2Client, keys: Sequence[V2Key], is_dry: bool) -> list[_Outcome]:
-    return [await _write_key(client, key, is_dry) for key in keys]
-
-
-async def _write_key(client: V2Client, key: V2Key, is_dry: bool) -> _Outcome:
-    assert key.value is not None
+async def _existing(client: V2Client, key: V2Key) -> V2Key | None:
+    """What has the key's name. That counts as a directory if one of the key's directories is a key."""
     try:
-        existing = await client.get(key.path)
-        if existing is not None and existing.value is None:
-            return _Outcome.CONFLICT
-        if existing is not None and (existing.value, bool(existing.end_s)) == (key.value, bool(key.end_s)):
-            return _Outcome.SAME
-        if not is_dry:
-            await client.set(key.path, key.value.encode(), key.end_s)
+        return await client.get(key.path)
     except V2RequestError as error:
         if error.number in (NOT_FILE, NOT_DIRECTORY):
-            return _Outcome.CONFLICT
+            return V2Key(key.path, None)
         raise
-    return _Outcome.NEW if existing is None else _Outcome.CHANGED
+
+
+def _pair_of(key: V2Key) -> KeyValue:
+    """A v2 key as a preview needs it."""
+    return KeyValue(value=(key.value or "").encode(errors="replace"), lease=int(bool(key.end_s)))

@@ -2,46 +2,11 @@
 
 from __future__ import annotations
 
-import io
-from collections.abc import Callable
-
-from tests.support.memorycommands import MemoryCommandCase
-from twistedkv.cli.failures import CommandError
+from tests.support.commands.changes import ChangeCase, Terminal
 from twistedkv.errors import KVError
-from twistedkv.pb.methods import LEASE_GRANT, LEASE_REVOKE, RANGE
-from twistedkv.pb.rpc_pb2 import LeaseGrantRequest, LeaseRevokeRequest, RangeRequest
 
 
-class _Terminal(io.BytesIO):
-    """Standard input of a user who types ``answer`` after something has happened."""
-
-    def __init__(self, answer: bytes, meanwhile: Callable[[], object] = lambda: None) -> None:
-        super().__init__(answer)
-        self._meanwhile = meanwhile
-
-    def isatty(self) -> bool:
-        return True
-
-    def read1(self, size: int | None = -1) -> bytes:
-        self._meanwhile()
-        return super().read1(size)
-
-
-class RevertTests(MemoryCommandCase):
-    def data(self) -> dict[str, tuple[str, int]]:
-        """The value and the lease of each key."""
-        response = self.call(RANGE, RangeRequest(key=b"\0", range_end=b"\0"))
-        return {pair.key.decode(): (pair.value.decode(), pair.lease) for pair in response.kvs}
-
-    def grant(self, lease: int) -> None:
-        self.call(LEASE_GRANT, LeaseGrantRequest(ID=lease, TTL=100))
-
-    def revoke(self, lease: int) -> None:
-        self.call(LEASE_REVOKE, LeaseRevokeRequest(ID=lease))
-
-    def refusal(self, *arguments: str, stdin: _Terminal | None = None) -> CommandError:
-        return self.assertRaises(CommandError, self.run_command, *arguments, stdin=stdin)
-
+class RevertTests(ChangeCase):
     def test_prefix(self) -> None:
         """All keys with a prefix get their former values in one revision. Newer ones are deleted."""
         self.put("/a/changed", "old")
@@ -88,7 +53,7 @@ class RevertTests(MemoryCommandCase):
         past = self.put("b", "1")
         self.put("a", "2")
         self.put("b", "2")
-        user = _Terminal(b"y\n", meanwhile=lambda: self.put("b", "3"))
+        user = Terminal(b"y\n", meanwhile=lambda: self.put("b", "3"))
         error = self.refusal("revert", "--prefix", "", f"--to={past}", stdin=user)
         self.assertIn("somebody else has changed one of the keys", str(error))
         self.assertEqual(self.data(), {"a": ("2", 0), "b": ("3", 0)})
@@ -97,27 +62,40 @@ class RevertTests(MemoryCommandCase):
         """A user at a terminal is asked, and nothing changes without a yes."""
         past = self.put("a", "1")
         self.put("a", "2")
-        refused = self.run_command("revert", "a", f"--to={past}", stdin=_Terminal(b"\n")).stdout
+        refused = self.run_command("revert", "a", f"--to={past}", stdin=Terminal(b"\n")).stdout
         self.assertTrue(refused.endswith("Nothing was changed.\n"), refused)
         self.assertEqual(self.data(), {"a": ("2", 0)})
-        said = self.run_command("revert", "a", f"--to={past}", stdin=_Terminal(b"y\n")).stdout
+        said = self.run_command("revert", "a", f"--to={past}", stdin=Terminal(b"y\n")).stdout
         self.assertIn("Revert the keys? [y/N]: y\nReverted 1 key as revision 4.\n", said)
 
-    def test_leases(self) -> None:
-        """A key gets its former lease if that still exists. Otherwise it keeps its own, or is not restored."""
-        for lease in (7, 8, 9):
-            self.grant(lease)
-        self.put("lives", "old", 7)
-        self.put("kept", "old", 8)
+    def test_ended_leases(self) -> None:
+        """A deleted key whose lease has ended is only restored on request, as a permanent key."""
+        self.grant(8)
         past = self.put("service", "old", 8)
-        self.put("lives", "new")
-        self.put("kept", "new", 9)
         self.revoke(8)
         result = self.run_command("revert", "--prefix", "", f"--to={past}", "--yes")
         self.assertIn("Skipped 1 key whose lease has ended", result.stderr)
-        self.assertEqual(self.data(), {"lives": ("old", 7), "kept": ("old", 9)})
+        self.assertEqual((result.return_value, self.data()), (1, {}))
+        self.assertIn("never expire", self.tkv("revert", "service", f"--to={past}", "--with-leases"))
         self.tkv("revert", "service", f"--to={past}", "--yes", "--with-leases")
-        self.assertEqual(self.data()["service"], ("old", 0))
+        self.assertEqual(self.data(), {"service": ("old", 0)})
+
+    def test_live_leases(self) -> None:
+        """Keys of live leases are named and left alone, unless --live-leases is given. They keep their lease."""
+        self.grant(7)
+        past = self.put("instance", "old", 7)
+        self.put("instance", "new", 7)
+        self.put("lock", "", 7)
+        before = self.data()
+        command = ("revert", "--prefix", "", f"--to={past}", "--yes")
+        for flags in ((), ("--with-leases",)):
+            result = self.run_command(*command, *flags)
+            self.assertRegex(result.stderr, "--live-leases.*\n    instance\n    lock\n")
+            self.assertEqual((result.return_value, self.data()), (1, before))
+        result = self.run_command(*command, "--without-leases")
+        self.assertEqual((result.return_value, result.stderr, self.data()), (0, "", before))
+        self.assertEqual(self.run_command(*command, "--live-leases").return_value, 0)
+        self.assertEqual(self.data(), {"instance": ("old", 7)})
 
     def test_lease_ends_meanwhile(self) -> None:
         """If a lease ends while the user is being asked, nothing is reverted."""
@@ -125,11 +103,21 @@ class RevertTests(MemoryCommandCase):
         self.put("a", "1")
         past = self.put("k", "old", 7)
         self.put("a", "2")
-        self.put("k", "new")
-        user = _Terminal(b"y\n", meanwhile=lambda: self.revoke(7))
-        error = self.refusal("revert", "--prefix", "", f"--to={past}", stdin=user)
+        self.delete("k")
+        user = Terminal(b"y\n", meanwhile=lambda: self.revoke(7))
+        error = self.refusal("revert", "--prefix", "", f"--to={past}", "--live-leases", stdin=user)
         self.assertIn("a lease has ended", str(error))
-        self.assertEqual(self.data(), {"a": ("2", 0), "k": ("new", 0)})
+        self.assertEqual(self.data(), {"a": ("2", 0)})
+
+    def test_after_a_compaction(self) -> None:
+        """The error names the oldest revision to which the keys can be reverted, and the backups."""
+        past = self.put("a", "1")
+        oldest = self.put("a", "2")
+        self.put("a", "3")
+        self.compact(oldest)
+        self.know_times({past: 1_000_000_000, oldest: 1_000_000_100}, oldest)
+        for arguments in ((f"--to={past}",), (f"--to={past}", "--prefix"), ("--to=2001-09-09T01:46:41Z",)):
+            self.assertRegex(self.refusal("revert", "a", *arguments).hint, f"--to={oldest} .*backups")
 
     def test_many_keys(self) -> None:
         """More keys than the server changes at once take several transactions, which the user is told first."""
@@ -145,7 +133,7 @@ class RevertTests(MemoryCommandCase):
         """The keys of the transaction that fails stay as they are, and the error says how many were changed."""
         for number in range(130):
             self.put(f"{number:03}", "x")
-        user = _Terminal(b"y\n", meanwhile=lambda: self.put("129", "theirs"))
+        user = Terminal(b"y\n", meanwhile=lambda: self.put("129", "theirs"))
         self.assertIn("128 of 130", str(self.refusal("revert", "--prefix", "", "--to=1", stdin=user)))
         self.assertEqual(self.data(), {"128": ("x", 0), "129": ("theirs", 0)})
 

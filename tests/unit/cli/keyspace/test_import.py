@@ -1,0 +1,87 @@
+"""``import``: what its preview shows is what happens."""
+
+from __future__ import annotations
+
+import json
+import shlex
+import tempfile
+from pathlib import Path
+
+from tests.support.commands.changes import ChangeCase, Terminal
+from twistedkv.cli.keyspace import transfer
+
+
+class ImportTests(ChangeCase):
+    commands = (transfer,)
+
+    def file(self, content: object) -> str:
+        directory = tempfile.TemporaryDirectory()
+        self.addCleanup(directory.cleanup)
+        path = Path(directory.name, "keys.json")
+        path.write_text(json.dumps(content))
+        return str(path)
+
+    def test_key_that_was_unchanged(self) -> None:
+        """A key that the preview has counted as unchanged is not written, whatever happens to it."""
+        self.put("host", "db1")
+        user = Terminal(b"y\n", meanwhile=lambda: self.put("host", "db2"))
+        self.run_command("import", self.file({"pool": "20", "host": "db1"}), stdin=user)
+        self.assertEqual(self.data(), {"host": ("db2", 0), "pool": ("20", 0)})
+
+    def test_somebody_else_is_faster(self) -> None:
+        """If a key of the preview changes while the user is being asked, nothing is imported."""
+        user = Terminal(b"y\n", meanwhile=lambda: self.put("b", "theirs"))
+        self.assertIn("nothing was changed", str(self.refusal("import", self.file({"a": "1", "b": "2"}), stdin=user)))
+        self.assertEqual(self.data(), {"b": ("theirs", 0)})
+
+    def test_live_lease(self) -> None:
+        """A key with a live lease is only changed on request, and keeps the lease."""
+        self.grant(7)
+        self.put("closed", "soon", 7)
+        file = self.file({"closed": "noon"})
+        self.assertEqual(self.run_command("import", file, "--dry-run").return_value, 0)
+        result = self.run_command("import", file, "--yes")
+        self.assertIn("--live-leases", result.stdout)
+        self.assertEqual((result.return_value, self.data()), (1, {"closed": ("soon", 7)}))
+        self.assertIn("keeps its lease", self.tkv("import", file, "--live-leases"))
+        self.tkv("import", file, "--live-leases", "--yes")
+        self.assertEqual(self.data(), {"closed": ("noon", 7)})
+
+    def test_secrets(self) -> None:
+        """Neither the old nor the new value of a secret is printed, unless that is asked for."""
+        self.put("db/url", "postgres://app:hunter2@db/shop")
+        file = self.file({"db/url": "none", "stripe_key": "hunter3", "theme": "dark"})
+        for flags in ((), ("--show-all",)):
+            shown = self.tkv("import", file, *flags)
+            self.assertNotIn("hunter", shown)
+            self.assertIn("dark", shown)
+        self.assertRegex(self.tkv("import", file, "--show-secrets"), "(?s)hunter2.*hunter3")
+
+    def test_broken_value(self) -> None:
+        """A value that is no longer JSON gets a warning, also without a preview."""
+        self.put("limits", '{"a": 1}')
+        for flag in ("--dry-run", "--yes"):
+            said = self.run_command("import", self.file({"limits": '{"a": 1'}), flag).stderr
+            self.assertRegex(said, "Warning: limits: .*JSON")
+
+    def test_long_preview(self) -> None:
+        """A preview counts the changes that it does not show, and names the flag that shows them."""
+        file = self.file({f"k{number:03}": "x" for number in range(130)})
+        shown = self.tkv("import", file)
+        self.assertRegex(shown, "(?s)k099  x\n… and 30 more.*--show-all.*2 transactions")
+        self.assertEqual(self.tkv("import", file, "--show-all").count("+ k"), 130)
+
+    def test_taking_back(self) -> None:
+        """The command that is printed after an import restores the keys, whatever their names are."""
+        self.put("my app/a", "old")
+        before = self.data()
+        for content in ({"my app/a": "1", "my app/b/c": "2"}, {"-x": "1"}, {"p": "1", "q": "2"}):
+            said = self.run_command("import", self.file(content), "--yes").stderr
+            self.assertNotEqual(self.data(), before)
+            self.tkv("revert", "--yes", *shlex.split(said.partition("tkv revert ")[2]))
+            self.assertEqual(self.data(), before)
+
+    def test_taking_back_in_another_cluster(self) -> None:
+        """That command names the same cluster."""
+        said = self.run_command("--endpoints=http://127.0.0.1:1", "import", self.file({"a": "1"}), "--yes").stderr
+        self.assertIn("--endpoints=http://127.0.0.1:1", said)
