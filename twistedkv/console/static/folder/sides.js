@@ -158,7 +158,7 @@ function Lines({ name, left, right, prefix, otherPrefix, otherRevision, titles }
   return values && html`<${Comparison} name=${key} before=${values[0]} after=${values[1]} titles=${titles} />`;
 }
 
-/** Revert keys, or copy them from the other folder, after a preview. @param {server.Streams["restore"][0]} parameters */
+/** Revert keys, or copy them from the other folder. @param {server.Streams["restore"][0]} parameters */
 function restore(parameters) {
   const { prefix, otherPrefix, otherRevision, filter } = parameters;
   const [target, source] = [prefix, otherPrefix].map((each) => keyLabel(each) || "all keys");

@@ -177,7 +177,11 @@ function PlanDialog({ stream, parameters, title, verb, about, Fields, warn, pref
       <h2 id="plan-title">${title}</h2>
       <div class="plan-body">
         ${about && html`<p id="plan-about" class="muted">${about}</p>`}
-        ${Fields && html`<fieldset disabled=${isRunning}><${Fields} onChange=${onFields} problem=${error} /></fieldset>`}
+        ${
+          Fields &&
+          html`<fieldset disabled=${isRunning}>
+          <${Fields} onChange=${onFields} problem=${error} /></fieldset>`
+        }
         <p class="plan-state" role="status" tabindex="-1" autofocus=${!Fields}>${state()}</p>
         ${warning && html`<${Warning}>${warning}<//>`}
         ${

@@ -146,7 +146,7 @@ function MadeChanges({ close }) {
   useLayoutEffect(() => dialog.current?.showModal(), []);
   const listed = all?.filter((made) => made.done || made.problem || made.state === "running");
   /** @param {server.Made} made */
-  const line = (made) => html`<li key=${made.job}>
+  const line = (made) => html`<li key=${made.job} class="made-change">
     <span>
       <span id="made-${made.job}">${madeLabel(made)}</span> <small>${ageLabel(made)}</small><${Remarks} made=${made} />
     </span>
