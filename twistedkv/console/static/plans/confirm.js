@@ -125,7 +125,7 @@ function PlanDialog({ stream, parameters, title, verb, about, Fields, warn, pref
   useLayoutEffect(() => {
     // The button that had the focus may be gone or disabled. A second Enter must not stop the job or apply a plan.
     const focused = document.activeElement;
-    if (!focused?.closest("dialog[open]") || focused.matches(":disabled")) {
+    if (!focused?.closest("dialog[open]") || focused.matches(":disabled, .plan-state")) {
       focusOn(dialog.current?.querySelector(".again") ?? dialog.current?.querySelector(".plan-state"));
     }
   }, [isRunning, problem]);
