@@ -88,7 +88,7 @@ def _gap_at(old: list[str], new: list[str], old_at: int, new_at: int) -> Gap:
 
 
 def _until_unique(old: list[str], new: list[str]) -> Gap | None:
-    """The gap up to the nearest item that occurs once on each side. An item such as "}" would often be a wrong match."""
+    """The gap up to the nearest item that occurs once on each side. A frequent one, like "}", often misleads."""
     old_counts, new_counts = Counter(old), Counter(new)
     places = {item: at for at, item in enumerate(new) if new_counts[item] == 1 and old_counts.get(item) == 1}
     nearest = None

@@ -70,7 +70,9 @@ function Largest() {
 /** @param {server.LatestChange} latest */
 function lineOf(latest) {
   const { name, revision, change, count, bytes, preview } = latest;
-  const value = change !== "deleted" && html`<${Secret} name=${name} value=${preview} bytes=${bytes}
+  const value =
+    change !== "deleted" &&
+    html`<${Secret} name=${name} value=${preview} bytes=${bytes}
     >${toText(preview) ?? sizeLabel(bytes)}<//>`;
   const before = count > 1 && change === "deleted" ? `?${Number(revision) - 1}` : ""; // to bring the folder back
   const address = `${name ? addressOf(name) : ALL_KEYS}${before}`;

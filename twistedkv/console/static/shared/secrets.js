@@ -5,7 +5,8 @@ import { keyLabel } from "./bytes.js";
 import { focusOn, html } from "./html.js";
 import { icon } from "./icons.js";
 
-const KINDS = "api|access|account|private|secret|signing|encryption|master|license|auth|hmac|jwt|ssh|tls|ssl|aws|stripe";
+const KINDS =
+  "api|access|account|private|secret|signing|encryption|master|license|auth|hmac|jwt|ssh|tls|ssl|aws|stripe";
 const TERMS =
   "sort|primary|foreign|partition|shard|sharding|range|row|index|unique|composite|lookup|cache|routing|group|" +
   "idempotency|object|map|lock|leader|election|label|topology|hot|shortcut|public|pub|publishable|per|by";

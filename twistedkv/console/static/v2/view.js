@@ -112,7 +112,10 @@ function Detail({ name, onChange }) {
         <button class="danger" onClick=${remove}>${icon("trash")}Delete</button>
       </div>`
     }
-    ${!node.dir && html`<${Secret} name=${fromText(name)} value=${fromText(node.value ?? "")}
-      ><pre class="value" tabindex="0">${node.value}</pre><//>`}
+    ${
+      !node.dir &&
+      html`<${Secret} name=${fromText(name)} value=${fromText(node.value ?? "")}
+      ><pre class="value" tabindex="0">${node.value}</pre><//>`
+    }
   `;
 }

@@ -1,0 +1,55 @@
+"""What counts as a secret. The rules in Python and those in the console's page must both pass these cases."""
+
+from __future__ import annotations
+
+from typing import Final
+
+SECRET_NAMES: Final = (
+    *("db/password", "PASSWD", "dbPass", "secrets/a", "app/token", "sentry_dsn", "apikey", "server.key"),
+    *("stripe_key", "STRIPE_KEY", "stripeKey", "stripe/key", "stripe_test_key", "stripe_keys/1", "tls/key"),
+    *("mailgun-key", "/app/openai_key/prod", "maps_key_live", "twilio_key_2", "sort_key/vendor_key"),
+    *("resort_key", "db/connectionString"),
+)
+PLAIN_NAMES: Final = (
+    *("", "key", "a/key", "sort_key", "table/primary_key", "partitionKey", "user_cache_key", "public_key", "my-key"),
+    *("keyboard", "ui/show_keyboard", "monkey", "max_keys", "redis_key_prefix", "bypass", "tokenizer"),
+)
+
+_PEM: Final = "-----BEGIN {}-----\nAAAA\n"
+SECRET_VALUES: Final = (
+    "postgres://app:hunter2@db:5432/app",
+    "redis://:hunter2@cache",
+    "amqp://app:1234@queue",
+    "mysql://app:hun/ter+2@db/app",
+    "postgres://app@server:voilà@db",
+    '{"urls": ["http://a:2379", "HTTPS://app:hunter2@b"]}',
+    "app:hunter2@tcp(db:3306)/app",
+    "jdbc:oracle:thin:app/hunter2@db:1521:app",
+    "jdbc:postgresql://db/app?user=app&password=hunter2",
+    "Server=db;User Id=app;Pwd=hunter2;",
+    "host=db password = 'hunter2'",
+    "AccountName=app;AccountKey=aHVudGVyMg==",
+    '{"db": {"password": "hunter2"}}',
+    '"{\\"api_key\\": \\"hunter2\\"}"',
+    "smtp:\n  pass: hunter2\n",
+    "client-key-data: AAAA",
+    "sk_live_" + "a" * 24,
+    "ghp_" + "a" * 36,
+    "Authorization: Bearer " + "a" * 30,
+    _PEM.format("CERTIFICATE") * 100 + _PEM.format("EC PRIVATE KEY"),
+    _PEM.format("PGP PRIVATE KEY BLOCK"),
+)
+PLAIN_VALUES: Final = (
+    "",
+    "http://db:5432",
+    "http://[::1]:2379/a@b",
+    "http://a:2379,http://b:2379",
+    "https://example.com:8443/@alice",
+    "ssh://git@example.com:22/app",
+    "docker://app:1.2@sha256:abcd",
+    '{"url":"http://a:80","mail":"alice@example.com"}',
+    '{"password": "", "token": null, "use_secret": true, "password_length": 12}',
+    "sort_key: name\nkey: value\nbypass: yes\nproxy_pass: a",
+    "Please change your password.",
+    _PEM.format("PUBLIC KEY"),
+)

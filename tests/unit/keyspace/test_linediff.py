@@ -1,0 +1,134 @@
+"""The diff of two values."""
+
+from __future__ import annotations
+
+import time
+import unicodedata
+from random import Random
+
+from hypothesis import given, settings
+from hypothesis import strategies as st
+from twisted.trial.unittest import SynchronousTestCase
+
+from twistedkv.cli.keyspace.diff import value_changes
+from twistedkv.keyspace.aligning import gaps
+from twistedkv.keyspace.linediff import PREVIEW, Mark, line_diff
+
+SIGNS = {Mark.SAME: " ", Mark.REMOVED: "-", Mark.ADDED: "+", Mark.NOTE: "#"}
+TRICKY = ["a", ",", " ", "\t", "\\t", "\\x20", "\n", "\r\n", "\r", "\ufeff", "\x1b", "\x85", "é", "e\u0301", "…"]
+PIECES = st.sampled_from([each.encode() for each in TRICKY] + [b"\xff", b"x" * 300, b"x," * 200, b"line\n" * 50])
+VALUES = st.lists(PIECES, max_size=6).map(b"".join)
+
+
+def shown(before: str | None, after: str | None) -> list[str]:
+    """The diff as text, with the marked parts in « and »."""
+    lines = line_diff(*(each if each is None else each.encode() for each in (before, after)))
+    return [
+        SIGNS[line.mark] + "".join(f"«{piece}»" if at % 2 else piece for at, piece in enumerate(line.pieces))
+        for line in lines
+    ]
+
+
+def numbered(count: int, word: str = "line") -> str:
+    return "".join(f"{word} {number}\n" for number in range(count))
+
+
+class LineDiffTests(SynchronousTestCase):
+    def test_context(self) -> None:
+        """Changed lines have two lines of context, and the part that differs is marked."""
+        old = numbered(100_000)
+        new = old.replace("line 1\n", "line one\n") + "end\n"
+        first = [" line 0", "-line «1»", "+line «one»", " line 2", " line 3"]
+        self.assertEqual(shown(old, new), [*first, "#99,994 unchanged lines", " line 99998", " line 99999", "+end"])
+
+    def test_insertion(self) -> None:
+        """Lines that occur often do not make a long insertion look like a change of the lines after it."""
+        old, inserted = (numbered(15, word).replace("\n", "\n}\n") for word in ("old", "new"))
+        lines = shown(f"{old}a", f"{inserted}{old}b")
+        self.assertEqual([each for each in lines if each.startswith("-")], ["-«a»"])
+
+    def test_long_line(self) -> None:
+        """Each change in a megabyte of minified JSON is shown with its surroundings."""
+        old = ",".join(f'"k{number}":0' for number in range(100_000))
+        removed, added = shown(old, old.replace('"k50":0', '"k50":1').replace('"k99999":0', '"k99999":2'))
+        self.assertRegex(removed, r'"k50":«0».*"k99999":«0»$')
+        self.assertRegex(added, r'"k50":«1».*"k99999":«2»$')
+        self.assertLess(len(added), 200)
+
+    def test_invisible(self) -> None:
+        """White space, invisible characters and lookalikes are spelled out."""
+        for before, after, expected in (
+            ("a", "a ", ["-a«»", r"+a«\x20»"]),
+            ("a b", "a\tb", ["-a« »b", r"+a«\t»b"]),
+            ("a", "\ufeffa", ["-«»a", r"+«\ufeff»a"]),
+            ("a", "a\ufe0f", ["-a«»", r"+a«\ufe0f»"]),
+            ("\\t", "\t", [r"-«\\t»", r"+«\t»"]),
+            ("pay", "p\u0430y", ["-p«a»y", r"+p«\u0430»y"]),
+            ("é", "e\u0301", [r"-«\xe9»", r"+«e\u0301»"]),
+            ("cafe", "café", ["-caf«e»", "+caf«é»"]),
+            ("a\nb\n", "a\r\nb\n", ["-a«»", r"+a«\r»", " b"]),
+        ):
+            self.assertEqual(shown(before, after), expected)
+
+    def test_notes(self) -> None:
+        """A note tells what the lines cannot show, also beside other changes."""
+        for before, after, fact in (
+            ("a\nb\n", "a\r\nc\r\n", "LF becomes CRLF"),
+            ("a\n", "b", "at the end is removed"),
+            (None, "", "new value is empty"),
+            ("", None, "old value is empty"),
+            (numbered(100), numbered(100, "new"), "80 more lines added"),
+            (numbered(1000), numbered(1000).replace("0\n", "x\n"), "from line 201"),
+            (numbered(99).replace("\n", ","), numbered(99).replace("0\n", "x\n").replace("\n", ","), "more diff"),
+        ):
+            self.assertIn(fact, shown(before, after)[-1])
+
+    def test_binary(self) -> None:
+        """Binary values are shown where they begin to differ."""
+        _, removed, added = line_diff(b"\xff" * 4097 + b"\1", b"\xff" * 4097 + b"\2")
+        self.assertEqual([removed.pieces, added.pieces], [("00001000: ff ", each, "") for each in ("01", "02")])
+
+    @settings(max_examples=500)
+    @given(VALUES, st.none() | VALUES, st.none() | VALUES, VALUES)
+    def test_never_the_same(self, head: bytes, old: bytes | None, new: bytes | None, tail: bytes) -> None:
+        """Even without colours, a diff shows a difference, and not the same one as its reverse. It is printable."""
+        before, after = (each if each is None else head + each + tail for each in (old, new))
+
+        def visible(first: bytes | None, second: bytes | None) -> list[str]:
+            lines = [SIGNS[each.mark] + "".join(each.pieces) for each in line_diff(first, second)]
+            self.assertTrue("".join(lines).isprintable())
+            return [unicodedata.normalize("NFC", each).rstrip() for each in lines]
+
+        if before == after:
+            self.assertEqual(visible(before, after), [])
+        else:
+            self.assertNotEqual(visible(before, after), visible(after, before))
+
+    @given(st.lists(st.sampled_from("abcdefgh"), max_size=80), st.lists(st.sampled_from("abcdefgh"), max_size=80))
+    def test_gaps(self, old: list[str], new: list[str]) -> None:
+        """The gaps turn the old sequence into the new one."""
+        patched = list(old)
+        for gap in reversed(list(gaps(old, new))):
+            patched[gap.old_start : gap.old_end] = gap.new_of(new)
+        self.assertEqual(patched, new)
+
+    def test_bounded(self) -> None:
+        """Large repetitive values, for which difflib needs hours, give a small diff soon."""
+        random, start_s = Random(1), time.process_time()
+        for units in ([b"0\n", b"1\n"], [b"0,", b"1,"], [b"\0", b" "], [b"a," * 999 + b"\n", b"a,b," * 999 + b"\n"]):
+            before, after = (b"".join(random.choices(units, k=500_000 // len(units[0]))) for _ in range(2))
+            lines = line_diff(before, after)
+            self.assertLess(len(lines), 8 * PREVIEW.changed_lines)
+            self.assertLess(max(len("".join(each.pieces)) for each in lines), 4000)
+        self.assertLess(time.process_time() - start_s, 20)
+
+
+class CommandLineTests(SynchronousTestCase):
+    def test_ordinary(self) -> None:
+        """The commands print whole values, with one line of context and no notes."""
+        self.assertEqual(list(value_changes(b"a\n\nb\nc\nd\ne", b"x\n\nb\nc\nd")), ["- a", "+ x", "", "  d", "- e"])
+        self.assertEqual(len(list(value_changes(b"", numbered(500).encode()))), 500)
+
+    def test_trailing_space(self) -> None:
+        """A space at the end of a line can be seen."""
+        self.assertEqual(list(value_changes(b"a", b"a ")), ["- a", r"+ a\x20"])
