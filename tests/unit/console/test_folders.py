@@ -1,60 +1,15 @@
 """The table of a folder, with a server in memory."""
 
-from base64 import b64decode, b64encode
+from base64 import b64decode
 from random import Random
 
-from twisted.python.failure import Failure
-
-from tests.support.memorycluster import MemoryClusterCase
+from tests.unit.console.streams import StreamCase
 from twistedkv.client import methods
-from twistedkv.console.actions.folders import read_table, read_timeline
-from twistedkv.console.sessions import Session
+from twistedkv.console.actions.folders import read_timeline
 from twistedkv.pb import rpc_pb2 as pb
 
 
-def encoded(text):
-    return b64encode(text.encode()).decode()
-
-
-class FolderTests(MemoryClusterCase):
-    def setUp(self):
-        super().setUp()
-        self.session = Session(self.channel())
-
-    def ask(self, method, request):
-        return self.run_now(self.session.channel.unary(method, request))
-
-    def write(self, pairs, lease=0):
-        """Put keys, or delete those whose value is None. Returns the last revision."""
-        operations = [
-            pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=key.encode()))
-            if value is None
-            else pb.RequestOp(request_put=pb.PutRequest(key=key.encode(), value=value.encode(), lease=lease))
-            for key, value in pairs.items()
-        ]
-        parts = [pb.TxnRequest(success=operations[at : at + 100]) for at in range(0, len(operations), 100)]
-        return [self.ask(methods.TXN, each) for each in parts][-1].header.revision
-
-    def data(self, field="value"):
-        pairs = self.ask(methods.RANGE, pb.RangeRequest(key=b"\0", range_end=b"\0")).kvs
-        return {each.key.decode(): each.value.decode() if field == "value" else each.lease for each in pairs}
-
-    def lines(self, stream, **parameters):
-        """All lines of a stream. Parameters that are keys are given as text."""
-        for name in parameters.keys() & {"prefix", "otherPrefix", "filter", "from", "to"}:
-            parameters[name] = encoded(parameters[name])
-
-        async def read():
-            return [each async for each in stream(self.session, parameters)]
-
-        running = self.begin(read())
-        for _ in range(100):  # for the pauses between pages
-            if not running.called:
-                self.cluster.advance(0.01)
-        if isinstance(running.result, Failure):
-            self.failureResultOf(running).raiseException()
-        return self.successResultOf(running)
-
+class FolderTests(StreamCase):
     def test_orders(self):
         """The rows are the first of all keys that match, in each order and direction, however many there are."""
         dice = Random(1)
@@ -68,14 +23,14 @@ class FolderTests(MemoryClusterCase):
             ("name", False, "GREEN 249", [key for key in pairs if "G" in pairs[key] and "249" in key + pairs[key]]),
         ):
             query = {"order": order, "isDescending": is_descending, "filter": text}
-            table = self.lines(read_table, prefix="a/", limit=50, **query)[-1]
+            table = self.lines("table", prefix="a/", limit=50, **query)[-1]
             self.assertEqual([f"a/{b64decode(row['name']).decode()}" for row in table["rows"]], expected[:50], query)
             self.assertEqual(table["count"], len(expected))
 
     def test_first_rows_are_cheap(self):
         """In the order of names, a table counts all keys, but does not go through them, which would show progress."""
         self.write({f"a/{number}": "" for number in range(2500)})
-        (table,) = self.lines(read_table, prefix="a/", limit=100, order="name", isDescending=False)
+        (table,) = self.lines("table", prefix="a/", limit=100, order="name", isDescending=False)
         self.assertEqual((len(table["rows"]), table["count"]), (100, 2500))
 
     def test_differences_first(self):
@@ -83,7 +38,7 @@ class FolderTests(MemoryClusterCase):
         past = self.write({"a/1": "same", "a/2": "old", "a/3": "old"})
         self.write({"a/2": None, "a/3": "new", "a/4": "new"})
         query = {"order": "name", "isDescending": False, "otherPrefix": "a/", "otherRevision": past}
-        (table,) = self.lines(read_table, prefix="a/", limit=2, **query)
+        (table,) = self.lines("table", prefix="a/", limit=2, **query)
         self.assertEqual([(b64decode(row["name"]), bool(row["left"])) for row in table["rows"]], [(b"2", 0), (b"3", 1)])
         self.assertEqual((table["count"], table["differing"]), (4, 3))
 

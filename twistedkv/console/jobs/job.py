@@ -15,11 +15,11 @@ from twistedkv.client.transport.channel import Channel
 from twistedkv.console.outages import describe_failure
 from twistedkv.errors import KVError
 from twistedkv.keyspace.plans.applying import Application, Receipt
-from twistedkv.keyspace.plans.plan import Plan
+from twistedkv.keyspace.plans.plan import Plan, name_of
+from twistedkv.protocols.status import for_client
 
 CONSOLE_STOPPED: Final = "the console was stopped"
 _ABORTED: Final = f"{CONSOLE_STOPPED} before the cluster had answered, so one more transaction may have been applied"
-_FAILED: Final = "the console has failed; see its log"
 
 _log = Logger()
 
@@ -88,7 +88,8 @@ class Job:
         id: that of its plan.
         done, count: the number of keys that it has changed, and that the plan changes.
         problem: why it has stopped; empty if the user has stopped it.
-        revision_before, last_revision: of its plan, and of its last transaction.
+        revision_before: at which its keys had their former values.
+        last_revision: of its last transaction.
         receipt: for the undo; None while it runs, and after the receipt was evicted.
         changed_s: when it last made progress.
         progress: notified after each transaction, and at the end.
@@ -109,7 +110,8 @@ class Job:
         self.receipt: Receipt | None = None
         self.changed_s = channel.reactor.seconds()
         self.progress = Signal()
-        self._should_stop = False
+        self._transactions_left = len(plan.parts)
+        self._stop_reason: str | None = None  # once it has been told to stop
         self._running: Deferred[None] | None = None
 
     def start(self, plan: Plan, on_ended: Callable[[Job], None]) -> None:
@@ -118,9 +120,8 @@ class Job:
 
     def stop(self, problem: str = "") -> None:
         """Stop after the current transaction."""
-        if self.state is State.RUNNING and not self._should_stop:
-            self._should_stop = True
-            self.problem = problem
+        if self._stop_reason is None:
+            self._stop_reason = problem
 
     def abort(self) -> None:
         """Stop without waiting for the cluster's answer."""
@@ -136,7 +137,7 @@ class Job:
     def describe_stop(self) -> str:
         """How far a stopped job has got, and how to take it back without the console."""
         name = "undo of the " * (self.subject.undone % 2) + self.subject.kind
-        place = f" in {self.place.decode(errors='backslashreplace')!r}" if self.place else ""
+        place = f" in {name_of(self.place)}" if self.place else ""
         reason = self.problem or "the user has stopped it"
         return (
             f"The {name}{place} was cut off after {self.done:,} of {self.count:,} keys: {reason}. "
@@ -148,14 +149,12 @@ class Job:
             await self._apply(application)
         except CancelledError:
             self.problem = _ABORTED
-        except Exception:
-            _log.failure("a change of the console has failed")
-            self.problem = _FAILED
+        except Exception as error:  # a job that stayed "running" would keep its session and its memory for ever
+            _log.failure("a change in the console has failed")
+            self.problem = for_client(error).text
         self._note(application)
         self.receipt = application.receipt
-        self.state = State.DONE if self.done == self.count else State.STOPPED
-        if self.state is State.DONE:
-            self.problem = ""  # it was told to stop during its last transaction
+        self.state = State.STOPPED if self._transactions_left else State.DONE
         on_ended(self)
         self.progress.notify()
 
@@ -163,14 +162,17 @@ class Job:
         try:
             async with aclosing(application.transactions()) as transactions:
                 async for _ in transactions:
+                    self._transactions_left -= 1
                     self._note(application)
-                    self.progress.notify()
-                    if self._should_stop:
+                    if self._transactions_left and self._stop_reason is not None:
+                        self.problem = self._stop_reason
                         return
+                    self.progress.notify()
         except KVError as error:
             self.problem = await describe_failure(self._channel, error)
 
     def _note(self, application: Application) -> None:
         self.done = application.done
+        self.revision_before = application.receipt.revision
         self.last_revision = application.receipt.last_revision
         self.changed_s = self._channel.reactor.seconds()

@@ -21,7 +21,6 @@ from twistedkv.keyspace.plans.planner import PlanTooLargeError
 MAX_JOBS: Final = 20  # of a session
 MAX_PREVIEWS: Final = 10  # of a session
 PREVIEW_TTL_S: Final = 30 * 60.0
-KEY_OVERHEAD_BYTES: Final = 150  # what Python needs for a key in a receipt, besides its name
 
 _log = Logger()
 
@@ -182,7 +181,7 @@ class Ledger:
         if self._is_closing and job.state is State.STOPPED:  # no page can show it
             _log.warn("a change in the console is incomplete. {details}", details=job.describe_stop())
         try:
-            receipts.grow(entry.receipt_claim, _size_of(job))
+            receipts.resize(entry.receipt_claim, _size_of(job))
         except PlanTooLargeError:
             job.drop_receipt()
         else:
@@ -201,5 +200,4 @@ class Ledger:
 def _size_of(job: Job) -> int:
     """About how much memory :meth:`Job.drop_receipt` frees."""
     assert job.receipt is not None
-    names = [job.receipt.written, *(each.keys for each in job.omitted.values())]
-    return sum(sum(map(len, each)) + KEY_OVERHEAD_BYTES * len(each) for each in names)
+    return job.receipt.size_bytes + sum(len(key) for each in job.omitted.values() for key in each.keys)

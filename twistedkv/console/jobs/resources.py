@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import dataclass
 from typing import Final, TypeVar
 
 from twisted.internet.defer import Deferred, DeferredSemaphore
@@ -14,7 +15,7 @@ from twistedkv.reactor import Reactor
 
 MAX_PLAN_BYTES: Final = 128_000_000  # of one plan
 MAX_PLANS_BYTES: Final = 192_000_000  # of all plans that are being made, previewed or applied
-MAX_RECEIPTS_BYTES: Final = MAX_PLAN_BYTES  # a receipt is smaller than its plan, so the latest one always fits
+MAX_RECEIPTS_BYTES: Final = MAX_PLAN_BYTES  # the size of a plan includes its receipt, so the latest one always fits
 _MAX_THREADS: Final = 2  # the reactor needs the other threads of its pool to resolve names
 
 T = TypeVar("T")
@@ -26,31 +27,39 @@ class BusyError(KVError):
     code, text = Code.RESOURCE_EXHAUSTED, "the console is busy with other large changes; try again when they have ended"
 
 
+@dataclass(eq=False, slots=True)
+class Claim:
+    """The part of a :class:`Budget` that one plan or receipt uses."""
+
+    size_bytes: int = 0
+
+
 class Budget:
     """Memory that is given out in claims. To make room, it evicts the claims that have been idle for longest."""
 
     def __init__(self, limit_bytes: int, claim_limit_bytes: int) -> None:
         self._limit_bytes = limit_bytes
-        self._claim_limit_bytes = claim_limit_bytes
+        self.claim_limit_bytes = claim_limit_bytes
         self._idle: dict[Claim, Callable[[], None]] = {}  # the oldest first
         self.used_bytes = 0
 
-    def grow(self, claim: Claim, more_bytes: int) -> None:
-        """Add to a claim that is in use.
+    def resize(self, claim: Claim, size_bytes: int) -> None:
+        """Give a claim that is in use another size.
 
         Raises:
             PlanTooLargeError: the claim would exceed its own limit.
             BusyError: claims that are in use leave no room.
         """
-        if claim.size_bytes + more_bytes > self._claim_limit_bytes:
+        if size_bytes > self.claim_limit_bytes:
             raise PlanTooLargeError
+        more_bytes = size_bytes - claim.size_bytes
         while self.used_bytes + more_bytes > self._limit_bytes:
             if not self._idle:
                 raise BusyError
             oldest, on_evicted = next(iter(self._idle.items()))
             self.release(oldest)
             on_evicted()
-        claim.size_bytes += more_bytes
+        claim.size_bytes = size_bytes
         self.used_bytes += more_bytes
 
     def mark_idle(self, claim: Claim, on_evicted: Callable[[], None]) -> None:
@@ -66,12 +75,6 @@ class Budget:
         self.mark_used(claim)
         self.used_bytes -= claim.size_bytes
         claim.size_bytes = 0
-
-
-class Claim:
-    """The part of a :class:`Budget` that one plan or receipt uses."""
-
-    size_bytes = 0
 
 
 class Resources:

@@ -10,12 +10,13 @@ from typing import Any, Final
 
 from twistedkv.console.sessions import Session
 from twistedkv.errors import Code, RPCError
+from twistedkv.keyspace.plans.plan import name_of
 from twistedkv.keyspace.records import RecordError, read_records
 from twistedkv.pb.kv_pb2 import KeyValue
 
 _BATCH_RECORDS: Final = 1000  # that are parsed at a time; a thread cannot be cancelled
 _BATCH_BYTES: Final = 1 << 20
-_RECORD_OVERHEAD_BYTES: Final = 600  # what Python needs for a record, besides its name and value
+_RECORD_OVERHEAD_BYTES: Final = 300  # what Python needs for a record, besides its name and value
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,7 +80,7 @@ def _records(upload: Upload) -> Iterator[KeyValue]:
         if not key:
             raise RecordError("the name of a key would be empty; enter a prefix for the keys")
         if names.setdefault(key, name) != name:  # one of the two values would be lost unseen
-            one, other, both = (each.decode(errors="backslashreplace") for each in (names[key], name, key))
+            one, other, both = map(name_of, (names[key], name, key))
             raise RecordError(f"both {one} and {other} would become {both}; enter the prefix that is to be replaced")
         record.key = key
         yield record

@@ -15,15 +15,14 @@ from twistedkv.console.actions.plans.following import follow
 from twistedkv.console.actions.plans.previews import describe_plan
 from twistedkv.console.encoding import parameter_of
 from twistedkv.console.jobs.job import Signal, Subject
-from twistedkv.console.jobs.ledger import KEY_OVERHEAD_BYTES
 from twistedkv.console.jobs.resources import Claim
 from twistedkv.console.sessions import Session
 from twistedkv.errors import CompactedError, KVError, RPCError
-from twistedkv.keyspace.plans.plan import MAX_SHOWN, Change, Plan
+from twistedkv.keyspace.plans.plan import ENTRY_BYTES, Action, Change, Plan
 from twistedkv.keyspace.plans.planner import Leases, Planner, PlanTooLargeError
 
 _PAUSE_S: Final = 0.005  # now and then, so that a member has time for other clients
-_BACKUPS: Final = "Older values are only in backups: see `tkv backup --help`"
+_BACKUPS: Final = "Older values can be fetched from a backup: see `tkv snapshot list` and `tkv snapshot restore`"
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,12 +47,22 @@ class Planning:
         session.check_may_change()
         self._session = session
         self._is_preview = parameter_of(parameters, "isPreview", bool, default=False)
-        self._leases = Leases(
+        leases = Leases(
             live=parameter_of(parameters, "liveLeases", bool, default=False),
             ended=parameter_of(parameters, "endedLeases", bool, default=False),
         )
+        self._budget = session.resources.plans
+        self._planner = Planner(
+            channel=session.channel,
+            leases=leases,
+            limit_bytes=self._budget.claim_limit_bytes,  # without a limit, values would go to a file, unencrypted
+            pause_s=_PAUSE_S,
+            on_change=self._note,
+            report=self._report,
+        )
         self._claim = Claim()
-        self._changes = 0
+        self._input_bytes = 0  # needed only until the plan is complete
+        self._receipt_bytes = 0  # that its job will need
         self._progress: object = None  # that the page has not got yet
         self._outcome: dict[str, Any] | Failure | None = None
         self._news = Signal()
@@ -87,40 +96,35 @@ class Planning:
                 yield each
 
     def reserve(self, size_bytes: int) -> None:
-        """Account for memory that the plan needs. Raises an error if the console does not have it."""
-        self._session.resources.plans.grow(self._claim, size_bytes)
+        """Account for input of the plan, such as a file. Raises an error if the console does not have the memory."""
+        self._input_bytes += size_bytes
+        self._resize_claim()
 
     async def _make(
         self, subject: Subject, make: Callable[[Planner], Awaitable[Plan]], past: Past | None
     ) -> dict[str, Any]:
         session = self._session
-        planner = Planner(
-            channel=session.channel,
-            leases=self._leases,
-            limit_bytes=None,  # the claim has the limit
-            pause_s=_PAUSE_S,
-            on_change=self._reserve_for,
-            report=self._report,
-        )
         try:
-            plan = await self._explained(make(planner), past)
+            plan = await self._make_or_advise(make, past)
             preview = await describe_plan(session, subject, plan) if self._is_preview else {}
-            plan.shown.clear()  # each of them keeps a whole response of the server in memory
             return {**preview, "plan": session.jobs.keep(subject, plan, self._claim)}
         except BaseException:
-            session.resources.plans.release(self._claim)
+            self._budget.release(self._claim)
             raise
 
-    async def _explained(self, making: Awaitable[Plan], past: Past | None) -> Plan:
-        """Add to an error what the user can still do."""
+    async def _make_or_advise(self, make: Callable[[Planner], Awaitable[Plan]], past: Past | None) -> Plan:
+        """Make the plan, or add to the error what the user can still do."""
         try:
-            return await making
+            plan = await make(self._planner)
+            self._input_bytes = 0
+            self._resize_claim()
         except CompactedError as error:
             raise RPCError(error.code, await self._describe_compaction(past)) from None
         except PlanTooLargeError as error:
-            command = "`tkv import` or `tkv del`" if past is None else f"`tkv revert` with revision {past.revision}"
+            command = "`tkv import` or `tkv del`" if past is None else f"`tkv revert --to={past.revision}`"
             text = f"that is too much data for the console; choose fewer keys, or use {command}"
             raise RPCError(error.code, text) from None
+        return plan
 
     async def _describe_compaction(self, past: Past | None) -> str:
         meanwhile = "the history was compacted while the keys were read; nothing was changed, so try again"
@@ -135,15 +139,13 @@ class Planning:
             return meanwhile
         return f"{gone}. You can still revert to revision {oldest} or a later one. {_BACKUPS}"
 
-    def _reserve_for(self, change: Change) -> None:
-        """A plan has the name in a condition and in an operation, and its receipt has it again."""
-        size_bytes = 3 * len(change.key) + KEY_OVERHEAD_BYTES
-        if change.after is not None:
-            size_bytes += len(change.after.value)
-        self._changes += 1
-        if change.before is not None and self._changes <= MAX_SHOWN:
-            size_bytes += len(change.before.value)
-        self.reserve(size_bytes)
+    def _note(self, change: Change) -> None:
+        entries = 2 if change.action is Action.CREATE else 1
+        self._receipt_bytes += len(change.key) + entries * ENTRY_BYTES
+        self._resize_claim()
+
+    def _resize_claim(self) -> None:
+        self._budget.resize(self._claim, self._input_bytes + self._planner.plan.size_bytes + self._receipt_bytes)
 
     def _report(self, done: int, total: int) -> None:
         self._progress = {"done": done, "of": total, "isReading": True}
