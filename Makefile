@@ -138,6 +138,9 @@ bench-cluster: .venv/.dev etcd ## Send the heavy requests to three members with 
 bench-replicas: .venv/.dev ## Measure how much work two replicas take off a leader.
 	$(PY) -m bench.replicas
 
+bench-plans: .venv/.dev etcd ## Delete 100,000 keys and bring them back, as the console does, on twistedkv and on etcd.
+	$(PY) -m bench.plans
+
 bench-services: .venv/.dev ## Measure DNS, registrations and templates with 10,000 instances of 500 services.
 	$(PY) -m bench.services
 

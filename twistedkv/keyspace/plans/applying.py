@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from hashlib import blake2b
@@ -16,7 +17,7 @@ from twistedkv.client import methods
 from twistedkv.client.kv.rangereader import RangeReader
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.retry import is_outage
-from twistedkv.errors import Code, CompactedError, KVError, LeaseNotFoundError, RPCError
+from twistedkv.errors import Code, KVError, LeaseNotFoundError, RPCError
 from twistedkv.keyspace.plans.outcome import Outcome
 from twistedkv.keyspace.plans.plan import ENTRY_BYTES, Plan, name_of
 from twistedkv.pb import rpc_pb2 as pb
@@ -224,11 +225,8 @@ class Application:
             if count == 0:
                 continue
             if count != len(run):
-                try:
+                with suppress(KVError):  # the transaction has been applied, and must get into the receipt
                     keys = await self._patiently(partial(self._keys_of, run, commit.revision - 1))
-                except KVError as error:
-                    if not isinstance(error, CompactedError) and not is_outage(error):
-                        raise
             self.done += count or len(keys)
             self._record_deleted(keys)
 
