@@ -10,13 +10,14 @@ from twistedkv.client.kv.rangereader import RangeReader
 from twistedkv.console.encoding import base64_of, bytes_of, number_of, parameter_of
 from twistedkv.console.sessions import Session
 from twistedkv.keyspace.records import json_format, yaml_format
+from twistedkv.keyspace.secrecy import looks_secret
 from twistedkv.keyspace.transfer import export_keys
 
 
 async def export_file(session: Session, parameters: Mapping[str, Any]) -> AsyncGenerator[object, None]:
     """Yield the ``text`` of an export of ``prefix`` at ``revision`` in pieces, as JSON or, with ``isYaml``, as YAML.
 
-    A preview ends after the first keys, and has their ``names``.
+    A preview ends after the first keys, and has their ``names``, and that of the first one that looks ``secret``.
     """
     is_yaml, is_preview = (parameter_of(parameters, name, bool, default=False) for name in ("isYaml", "isPreview"))
     reader = RangeReader(session.channel, bytes_of(parameters, "prefix"), number_of(parameters, "revision", 0))
@@ -25,6 +26,7 @@ async def export_file(session: Session, parameters: Mapping[str, Any]) -> AsyncG
         async for text, page in pieces:
             done += len(page)
             names = [base64_of(each.key) for each in page if is_preview]
-            yield {"text": text, "done": done, "of": reader.count, "names": names}
+            secret = next((each.key for each in page if is_preview and looks_secret(each.key, each.value)), b"")
+            yield {"text": text, "done": done, "of": reader.count, "names": names, "secret": base64_of(secret)}
             if names:
                 return
