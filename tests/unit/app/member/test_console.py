@@ -49,6 +49,12 @@ class MemberLoginTests(SynchronousTestCase):
         self.assertFalse(before.is_valid(ANN))
         self.assertEqual([after.is_valid(each) for each in (ANN, STRANGER, root)], [True, False, False])
 
+    def test_shared_memory(self) -> None:
+        """All sessions take the memory for their plans from one budget."""
+        login = MemberLogin("m1", self.member.clock, self.member.access, self.fail, TLSConfig())
+        one, other = (self.successResultOf(Deferred.fromCoroutine(login.admit(ANN, "", ""))) for _ in range(2))
+        self.assertIs(one.resources, other.resources)
+
     def test_no_user(self) -> None:
         """A browser that needs a password gets no session by leaving the user's name empty."""
         self.member.enable_auth()
