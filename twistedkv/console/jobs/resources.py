@@ -8,6 +8,7 @@ from typing import Final, TypeVar
 
 from twisted.internet.defer import Deferred, DeferredSemaphore
 from twisted.internet.threads import deferToThreadPool
+from twisted.python.failure import Failure
 
 from twistedkv.errors import Code, KVError
 from twistedkv.keyspace.plans.planner import PlanTooLargeError
@@ -93,7 +94,7 @@ class Resources:
     async def in_thread(self, reactor: Reactor, work: Callable[[], T]) -> T:
         """Run slow work beside the reactor. If the caller is cancelled, the thread counts until the work has ended."""
 
-        def release(outcome: object) -> object:
+        def release(outcome: T | Failure) -> T | Failure:
             self._threads.release()
             return outcome
 
