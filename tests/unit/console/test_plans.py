@@ -135,6 +135,7 @@ class PlanTests(StreamCase):
         ]
         self.threads.is_held, got = True, []
         running = self.open("edit", got.append, edits=edits, isPreview=True)
+        self.cluster.advance(1)
         self.assertNoResult(running)
         self.threads.is_held = False
         self.threads.run_next()
@@ -142,6 +143,17 @@ class PlanTests(StreamCase):
         large, url = got[-1]["changes"]
         self.assertEqual(["".join(each["pieces"]) for each in large["lines"] if each["mark"] == "added"], ["]x"])
         self.assertEqual([(each["isSecret"], bool(each["warning"])) for each in (large, url)], [(0, 1), (1, 0)])
+
+    def test_pauses(self):
+        """The formats of large values are not all checked in one turn of the reactor."""
+        value = "name: " + "x" * 50_000
+        self.write(dict.fromkeys("abc", value))
+        edits = [{"name": encoded(key), "value": encoded(value + "y")} for key in "abc"]
+        running = self.open("edit", lambda line: None, edits=edits, isPreview=True)
+        for _ in edits:
+            self.assertNoResult(running)
+            self.cluster.advance(0.005)
+        self.wait(running)
 
     def test_compaction(self):
         """After a compaction, the error has the oldest revision that is left, and mentions backups."""

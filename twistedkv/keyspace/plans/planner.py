@@ -29,6 +29,7 @@ _USUAL_REQUEST_BYTES: Final = 1_570_000  # the default of --max-request-bytes, l
 _REPORT_KEYS: Final = 2000  # between two reports of progress
 _WAITING_UNITS: Final = 2000  # whose permissions are checked together
 _WAITING_BYTES: Final = 4 << 20
+_CHECKED_BYTES: Final = 64 << 10  # of values whose format is checked between two pauses
 _SOME_LEASE: Final = (1 << 63) - 1  # takes the room of a lease that has not been granted yet
 
 
@@ -98,6 +99,7 @@ class Planner:
         self._waiting_bytes = 0
         self._is_in_run = False  # the last key was passed to delete_next, and is deleted
         self._read = 0
+        self._checked_bytes = 0  # since the last pause
 
     async def begin(self, readable: bytes) -> int:
         """Choose the plan's revision, unless that has been done. The user must be allowed to read ``readable``."""
@@ -255,6 +257,7 @@ class Planner:
             self.plan.units.add(request)
             for change in unit.changes:
                 self._note(change)
+                await self._pause_after_check(change)
             if len(unit.changes) > 1:
                 self.plan.pair(*(each.key for each in unit.changes))
 
@@ -286,6 +289,14 @@ class Planner:
             if warning:
                 self.plan.warn(change.key, warning)
         self.on_change(change)
+
+    async def _pause_after_check(self, change: Change) -> None:
+        """To parse some megabytes of YAML in one turn would stall a member for seconds."""
+        if self.pause_s and change.before is not None and change.after is not None:
+            self._checked_bytes += change.size_bytes
+            if self._checked_bytes >= _CHECKED_BYTES:
+                self._checked_bytes = 0
+                await deferLater(self.channel.reactor, self.pause_s)
 
     async def _lease_is_alive(self, lease: int) -> bool:
         if lease not in self._is_alive:  # to list all leases, the user would have to be allowed to read all their keys
