@@ -9,7 +9,7 @@ from __future__ import annotations
 import argparse
 import sys
 import time
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
@@ -40,12 +40,14 @@ class Measurement:
 
     Args:
         other: for the clients that watch and write meanwhile.
+        server_cpu_s: returns the CPU time that the server has used.
     """
 
-    def __init__(self, channel: Channel, other: Channel, keys: int) -> None:
+    def __init__(self, channel: Channel, other: Channel, keys: int, server_cpu_s: Callable[[], float]) -> None:
         self._channel = channel
         self._other = other
         self._keys = keys
+        self._server_cpu_s = server_cpu_s
         self._is_deleting = False
         self.figures: dict[str, str] = {}
 
@@ -56,9 +58,10 @@ class Measurement:
         writing = Deferred.fromCoroutine(self._write())
         watching = Deferred.fromCoroutine(self._watch(revision + 1))
         receipt = await self._time("delete", plan_delete(self._planner(), _FOLDER))
-        await watching
+        largest_bytes = await watching
         self._is_deleting = False
-        await writing
+        self.figures["delete: largest message for a watcher, MiB"] = f"{largest_bytes / (1 << 20):.1f}"
+        self.figures["delete: slowest put of another client, s"] = f"{await writing:.2f}"
         await self._fill(b"/other/")
         receipt = await self._time("undo", plan_undo(self._planner(), receipt))
         await self._time("redo", plan_undo(self._planner(), receipt))
@@ -79,28 +82,29 @@ class Measurement:
         return response.header.revision
 
     async def _time(self, name: str, planning: Coroutine[Any, Any, Plan]) -> Receipt:
-        start_s = time.monotonic()
+        start_s, client_s, server_s = time.monotonic(), time.process_time(), self._server_cpu_s()
         plan = await planning
-        planned_s = time.monotonic()
         application = Application(self._channel, plan)
         async for _ in application.transactions():
             pass
         if application.done != self._keys:
             raise AssertionError(f"{name} has changed {application.done} keys")
-        self.figures[f"{name}: s (planning; transactions)"] = (
-            f"{time.monotonic() - start_s:.1f} ({planned_s - start_s:.1f}; {len(plan.parts)})"
-        )
+        cpu = f"{time.process_time() - client_s:.1f} + {self._server_cpu_s() - server_s:.1f}"
+        self.figures[f"{name}: s (CPU of client + server)"] = f"{time.monotonic() - start_s:.1f} ({cpu})"
+        self.figures[f"{name}: transactions"] = str(len(plan.parts))
         return application.receipt
 
-    async def _write(self) -> None:
+    async def _write(self) -> float:
+        """Write while the folder is deleted, and return the time of the slowest put."""
         longest_s = 0.0
         while self._is_deleting:
             start_s = time.monotonic()
             await self._other.unary(methods.PUT, pb.PutRequest(key=b"/probe"))
             longest_s = max(longest_s, time.monotonic() - start_s)
-        self.figures["delete: slowest put of another client, s"] = f"{longest_s:.2f}"
+        return longest_s
 
-    async def _watch(self, revision: int) -> None:
+    async def _watch(self, revision: int) -> int:
+        """Wait for all deletions, and return the size of the largest message."""
         stream = await self._other.stream(methods.WATCH)
         create = pb.WatchCreateRequest(key=_FOLDER, range_end=prefix_end(_FOLDER), start_revision=revision)
         stream.send(pb.WatchRequest(create_request=create))
@@ -111,7 +115,7 @@ class Measurement:
             if events >= self._keys:
                 break
         stream.cancel()
-        self.figures["delete: largest message for a watcher, MiB"] = f"{largest_bytes / (1 << 20):.1f}"
+        return largest_bytes
 
 
 async def measure(reactor: Reactor, names: list[str], keys: int) -> None:
@@ -124,7 +128,7 @@ async def measure(reactor: Reactor, names: list[str], keys: int) -> None:
                 server.start()
                 endpoints = [Endpoint.parse(server.address)]
                 async with Channel(endpoints, reactor) as channel, Channel(endpoints, reactor, timeout_s=60) as other:
-                    measurement = Measurement(channel, other, keys)
+                    measurement = Measurement(channel, other, keys, server.cpu_seconds)
                     await measurement.run()
             finally:
                 server.kill9()

@@ -98,7 +98,9 @@ class PropertyTests(PlanCase):
         """A kind of plan, and whether it includes keys with leases without being asked."""
         random = self.random
         choice = random.choice([EVERYTHING, Choice(random.sample(NAMES, 3))])
-        records = [KeyValue(key=key, value=random.choice(VALUES), lease=random.choice([0, 0, 0, 1])) for key in KEYS[2:7]]
+        records = [
+            KeyValue(key=key, value=random.choice(VALUES), lease=random.choice([0, 0, 0, 1])) for key in KEYS[2:7]
+        ]
         random.shuffle(records)
         edits = {key: Edit(random.choice([*VALUES, None])) for key in random.sample(KEYS, 3)}
         editing = partial(kinds.plan_edits, edits=edits)

@@ -97,7 +97,7 @@ class Access:
                 await self._channel.unary(REPEATABLE_TXN, pb.TxnRequest(failure=[pb.RequestOp(request_txn=inner)]))
                 self._accepted_bytes = size_bytes
             except KVError as error:
-                if not is_too_large(error):
+                if not is_too_much(error):
                     raise
                 self._refused_bytes = size_bytes
         return size_bytes <= self._accepted_bytes
@@ -169,14 +169,16 @@ class Access:
     async def _permits(self, operations: Sequence[pb.RequestOp]) -> bool:
         try:
             await self._channel.unary(REPEATABLE_TXN, pb.TxnRequest(failure=operations))
-        except (PermissionDeniedError, TooManyOpsError, RequestTooLargeError):  # fewer at a time may be accepted
+        except KVError as error:
+            if not isinstance(error, PermissionDeniedError) and not is_too_much(error):  # then fewer are tried
+                raise
             return False
         return True
 
 
-def is_too_large(error: KVError) -> bool:
-    """Whether a request exceeds the server's ``--max-request-bytes``, or the limit of its gRPC library."""
-    return isinstance(error, RequestTooLargeError) or "message larger than max" in error.text
+def is_too_much(error: KVError) -> bool:
+    """Whether a request exceeds ``--max-txn-ops``, ``--max-request-bytes``, or the limit of the gRPC library."""
+    return isinstance(error, (TooManyOpsError, RequestTooLargeError)) or "message larger than max" in error.text
 
 
 def _deletions(keys: Sequence[bytes]) -> list[pb.RequestOp]:

@@ -15,9 +15,9 @@ from twisted.internet.task import deferLater
 
 from twistedkv.client import methods
 from twistedkv.client.transport.channel import Channel
-from twistedkv.errors import Code, KVError, TooManyOpsError
+from twistedkv.errors import Code, KVError
 from twistedkv.keyspace.comparing import REPEATABLE_TXN
-from twistedkv.keyspace.plans.access import Access, is_too_large
+from twistedkv.keyspace.plans.access import Access, is_too_much
 from twistedkv.keyspace.plans.plan import Change, Expiring, Plan, Reason
 from twistedkv.keyspace.plans.units import Units
 from twistedkv.keyspace.validity import broken_format
@@ -202,7 +202,7 @@ class Planner:
         try:
             await self.channel.unary(REPEATABLE_TXN, pb.TxnRequest(compare=[pb.Compare(key=key) for key in keys]))
         except KVError as error:
-            if not isinstance(error, TooManyOpsError) and not is_too_large(error):
+            if not is_too_much(error):
                 raise
             return False
         return True
@@ -215,8 +215,8 @@ class Planner:
     async def _admit(self) -> None:
         """Move the waiting units into the plan, except those that the server would refuse."""
         units, self._waiting, self._waiting_bytes = self._waiting, [], 0
-        has_runs = any(each.is_next for each in units)
-        if has_runs and all(map(_is_deletion, units)) and await self.access.may_write_span([u.name for u in units]):
+        has_runs = any(each.is_next for each in units) and all(map(_is_deletion, units))
+        if has_runs and await self.access.may_write_span([each.name for each in units]):
             self._add_runs(units)
         elif units:
             await self._add_each(await self._permitted(units))
