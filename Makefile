@@ -67,6 +67,9 @@ test-mysql: .venv/.dev ## Test with MariaDB, or with the mysqld that TWISTEDKV_M
 test-console: .venv/.dev ## Test the console in Chromium.
 	$(TIER) tests.console
 
+pictures: .venv/.dev ## Renew the pictures of the console in docs/images. Needs Chromium and pngquant.
+	$(TRIAL) tests.console.pictures.Manual
+
 test-compat: .venv/.dev .venv/.protoc etcd ## Compare with three releases of etcd, and run clusters of both. Needs Go.
 	$(TRIAL) -j 6 tests.compat
 
