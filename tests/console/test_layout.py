@@ -5,6 +5,7 @@ from __future__ import annotations
 from playwright.sync_api import expect
 
 from tests.console.browser import NARROW, WIDE, SharedServerCase
+from twistedkv.pb import rpc_pb2 as pb
 
 
 class FolderPageTests(SharedServerCase):
@@ -62,3 +63,88 @@ class FolderPageTests(SharedServerCase):
         self.open_menu()
         page.get_by_role("heading", name="config/").click()
         expect(page.get_by_role("menu")).to_have_count(0)
+
+    def test_width_of_the_tree(self) -> None:
+        """The tree is resized by pointer and keyboard, leaves room for the folder, and stays so after a reload."""
+        page = self.page
+        self.addCleanup(page.evaluate, "localStorage.clear()")
+        splitter, tree = page.get_by_role("separator"), page.get_by_role("region", name="Browse")
+        page.mouse.move(splitter.bounding_box()["x"], 400)
+        page.mouse.down()
+        page.mouse.move(500, 400)
+        page.mouse.up()
+        page.mouse.move(600, 400)
+        expect(tree).to_have_css("width", "500px")
+        for key, width in (("ArrowLeft", 480), ("Enter", 320), ("Home", 220), ("ArrowLeft", 220), ("End", 800)):
+            splitter.press(key)
+            expect(tree).to_have_css("width", f"{width}px")
+            expect(splitter).to_have_attribute("aria-valuenow", str(width))
+        page.set_viewport_size({"width": 900, "height": 800})
+        expect(tree).to_have_css("width", "420px")
+        page.reload()
+        page.set_viewport_size({"width": WIDE[0], "height": WIDE[1]})
+        expect(tree).to_have_css("width", "800px")
+
+
+class MarkTests(SharedServerCase):
+    def write(self, value: str) -> None:
+        """Change the quiet folder, and then other keys."""
+        self.put("quiet/a", value)
+        self.put_all({f"busy/{number}": value for number in range(5)})
+
+    def test_steps(self) -> None:
+        """Buttons and keys step over the changes of other folders. A new change gets its mark at once."""
+        self.write("first")
+        self.write("second")
+        page = self.open_page(f"{self.address}#/keys/quiet/")
+        panel = self.open_time_panel()
+        expect(panel).to_contain_text("2 changes")
+        self.write("third")
+        expect(panel).to_contain_text("3 changes")
+        newest = self.call(pb.RangeRequest(key=b"quiet/a")).header.revision
+        slider = page.get_by_role("slider")
+        expect(slider).to_have_attribute("max", str(newest))
+        self.assertEqual(panel.locator(".ticks path").get_attribute("d").count("M"), 3)
+        then = page.locator("[data-title=Then]")
+        self.press("Earlier change")
+        expect(then).to_have_text("second")
+        page.keyboard.press("[")
+        expect(then).to_have_text("first")
+        slider.press("PageDown")
+        expect(page.get_by_text("created since")).to_be_visible()
+        expect(page.get_by_role("button", name="Earlier change")).to_be_disabled()
+        for key, value in (("PageUp", "first"), ("]", "second")):
+            slider.press(key)
+            expect(then).to_have_text(value)
+        self.press("Later change")
+        expect(page.get_by_label("Value of quiet/a")).to_have_value("third")
+
+    def test_incomplete_marks(self) -> None:
+        """The panel says so if the server could not read all of the history."""
+        self.write("first")
+        page = self.open_page(f"{self.address}#/keys/quiet/")
+        page.route("**/marks", lambda route: route.fulfill(json={"revisions": [], "isComplete": False}))
+        expect(self.open_time_panel()).to_contain_text("may be more")
+
+
+class ComparedValueTests(SharedServerCase):
+    def test_differences_are_shown(self) -> None:
+        """The cells mark where two values differ, however late that is, or say that it is beyond what they have."""
+        filler = "word " * 150
+        cases = {  # the two values, and their marks
+            "beyond": ("x" * 1500 + "1", "x" * 1500 + "2", []),
+            "emoji": ("a \U0001f600", "a \U0001f601", ["\U0001f600", "\U0001f601"]),
+            "late": (f"{filler}port=5432 tls", f"{filler}port=5433 tls", ["5432", "5433"]),
+            "newline": ("a", "a\n", ["", "↵"]),
+        }
+        for name, (one, other, _) in cases.items():
+            self.put_all({f"c/one/{name}": one, f"c/other/{name}": other})
+        page = self.open_page(f"{self.address}#/keys/c/one/")
+        self.press("Compare")
+        rows = {name: page.get_by_role("row").filter(has=page.get_by_label(f"Choose c/one/{name}")) for name in cases}
+        expect(rows["beyond"]).to_contain_text("1.0 kB")
+        for name, (_, _, marks) in cases.items():
+            expect(rows[name].locator("mark")).to_have_text(marks)
+        for width, height in (WIDE, NARROW):
+            page.set_viewport_size({"width": width, "height": height})
+            expect(rows["late"].locator("mark").first).to_be_in_viewport(ratio=0.9)

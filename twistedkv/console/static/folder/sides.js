@@ -10,10 +10,11 @@ import { html } from "../shared/html.js";
 import { emptyState, icon } from "../shared/icons.js";
 import { countLabel, numberLabel } from "../shared/labels.js";
 import { looksSecret, Secret } from "../shared/secrets.js";
+import { comparedValue } from "./excerpts.js";
 import { checked, Plan } from "./preview.js";
 import { joined, nameLink, shortValue, textOf, useTable } from "./rows.js";
 
-const SHORT = 24; // characters that fit into a cell; longer values can be compared line by line
+const SHORT = 24; // characters; longer values can be compared line by line
 
 /**
  * @param {object} properties
@@ -64,7 +65,7 @@ export function Sides({ prefix, otherPrefix, otherRevision, filter, rights, onRe
     const toggle = () => setTicked(ticked.includes(name) ? ticked.filter((each) => each !== name) : [...ticked, name]);
     /** @param {server.Cell | null} cell @param {string} whole @param {string} title */
     const side = (cell, whole, title) => html`<td data-title=${title}>
-      <${Secret} name=${cell ? whole : ""}>${shortValue(cell)}<//></td>`;
+      <${Secret} name=${cell ? whole : ""}>${differs ? comparedValue(cell, cell === left ? right : left) : shortValue(cell)}<//></td>`;
     return html`<tr key=${name} class=${differs ? "differs" : "equal"}>
       <th scope="row"><div class="cell">
         ${

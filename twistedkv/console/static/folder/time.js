@@ -9,6 +9,8 @@ import { addressOf, keyLabel } from "../shared/bytes.js";
 import { html, withValue } from "../shared/html.js";
 import { icon } from "../shared/icons.js";
 import { clockLabel, countLabel, durationLabel } from "../shared/labels.js";
+import { useShortcut } from "../shared/shortcuts.js";
+import { stepBack, stepForward, Ticks, useMarks } from "./marks.js";
 
 const REFRESH_MS = 1000; // of the slider's ends, while keys change
 const EMPTY_STORE = 1; // the revision before the first change
@@ -59,13 +61,36 @@ export function Slider({ prefix, revision, onChange }) {
   const label = isPast ? `${ago}revision ${revision}${revision <= oldest ? ", the oldest that is left" : ""}` : "Now";
   /** @param {string} value */
   const choose = (value) => onChange(Number(value) < newest ? Math.max(Number(value), oldest) : 0);
+  const marks = useMarks(prefix, line?.oldest ?? Infinity);
+  const [earlier, later] = [stepBack(marks.revisions, revision), stepForward(marks.revisions, revision)];
+  const go = (/** @type {number | undefined} */ target) => target === undefined || onChange(target);
+  useShortcut("[", "Go back by one change of the folder", () => go(earlier));
+  useShortcut("]", "Go forward by one change of the folder", () => go(later));
+  /** @param {KeyboardEvent} event */
+  const press = (event) => {
+    /** @type {Record<string, number | undefined>} */
+    const targets = { PageDown: earlier, "[": earlier, PageUp: later, "]": later };
+    if (targets[event.key] === undefined || event.metaKey) return;
+    event.preventDefault();
+    go(targets[event.key]);
+  };
+  /**
+   * A button that is `disabled` would lose the focus at the last mark.
+   * @param {"previous" | "next"} name @param {string} text @param {string} key @param {number | undefined} target
+   */
+  const step = (name, text, key, target) => html`<button class="only-icon" title="${text} (${key})" aria-label=${text}
+    aria-keyshortcuts=${key} aria-disabled=${target === undefined} onClick=${() => go(target)}>${icon(name)}</button>`;
   return html`<div class="time ${isPast ? "is-past" : ""}" role="group" aria-label="Go back in time">
-    <label>
-      <span>${icon("clock")} Go back in time</span>
-      <input type="range" min=${oldest} max=${newest} value=${revision || newest} disabled=${oldest >= newest}
-        aria-valuetext=${label} onInput=${withValue(choose)} />
-    </label>
-    <strong>${label}</strong>
+    <div class="scale">
+      ${step("previous", "Earlier change", "[", earlier)}
+      <div class="track">
+        <input type="range" min=${oldest} max=${newest} value=${revision || newest} disabled=${oldest >= newest}
+          aria-label="Moment that is shown" aria-valuetext=${label} onInput=${withValue(choose)} onKeyDown=${press} />
+        <${Ticks} marks=${marks.revisions} oldest=${oldest} newest=${newest} />
+      </div>
+      ${step("next", "Later change", "]", later)}
+    </div>
+    <div class="moment"><strong aria-live="polite">${label}</strong><span class="muted">${marks.note}</span></div>
     <div class="jumps">
       ${
         hasTimes

@@ -122,7 +122,8 @@ function Row({ row, isSelected, isFocusable, hasDraft, view, onSelect }) {
       entry.isLevel &&
       hasPage(entry) &&
       html`
-        <a class="open" href=${addressOf(btoa(entry.name), view)} aria-label="Open ${shown}" onClick=${stop}>⋯</a>
+        <a class="open" href=${addressOf(btoa(entry.name), view)} aria-label="Open ${shown}" onClick=${stop}>
+          ${icon("next")}</a>
       `
     }
     <${Match} entry=${entry} />
@@ -133,7 +134,7 @@ function Row({ row, isSelected, isFocusable, hasDraft, view, onSelect }) {
 function Size({ size }) {
   if (!size) return null;
   const bytes = `${size.isExact ? "" : "≈ "}${sizeLabel(Math.max(0, size.bytes))}`;
-  return html`<span class="fact">${countLabel(size.count, "key")}, ${bytes}</span>`;
+  return html`<span class="fact">${countLabel(size.count, "key")}<span class="bytes">, ${bytes}</span></span>`;
 }
 
 /** Counts down the time that a lease has left. @param {{lease: string}} properties */

@@ -6,6 +6,7 @@ import { fromAddress, keyLabel, typedKey } from "../shared/bytes.js";
 import { focusOn, html, withValue } from "../shared/html.js";
 import { emptyState, icon } from "../shared/icons.js";
 import { useShortcut } from "../shared/shortcuts.js";
+import { Splitter } from "../shared/splitter.js";
 import { loadStyles } from "../shared/styles.js";
 import { KEY_SHORTCUTS, KeyDetail } from "./detail.js";
 import { LevelDetail } from "./level.js";
@@ -98,8 +99,8 @@ export function View({ path: address }) {
 
   const top = tree.levels.get(tree.root);
   const isEmpty = top && !top.entries.length && !top.error;
-  return html`<div class="split keys ${path ? "has-detail" : ""}">
-    <section class="browser" aria-label="Browse">
+  return html`<div class="split ${path ? "has-detail" : ""}">
+    <section id="browser" class="browser" aria-label="Browse">
       <div class="toolbar">
         <input
           ref=${search}
@@ -117,13 +118,17 @@ export function View({ path: address }) {
           <button aria-pressed=${isFlat || isAnywhere} disabled=${isAnywhere}
             onClick=${() => setFlat(true)}>List</button>
         </div>
-        ${mayCreate && html`<button onClick=${create}>New key</button>`}
+        ${
+          mayCreate &&
+          html`<button class="new" title="New key" onClick=${create}>${icon("plus")}<span>New key</span></button>`
+        }
       </div>
       ${problem && html`<p class="error" role="alert">Changes are not shown at the moment: ${problem}</p>`}
       ${prefix && html`<${SearchState} tree=${tree} isAnywhere=${isAnywhere} setAnywhere=${setAnywhere} />`}
       ${isEmpty && !prefix && !tree.root && !tree.words && noKeys(top.isRestricted, mayCreate && create)}
       <${Rows} tree=${tree} selected=${atob(selected)} />
     </section>
+    <${Splitter} controls="browser" />
     <section class="detail" aria-label="Selection">
       ${path && html`<p class="back"><a href="#/keys">← All keys</a></p>`}
       ${!path && html`<${Overview} />`}

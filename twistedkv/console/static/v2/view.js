@@ -13,6 +13,7 @@ import { emptyState, icon } from "../shared/icons.js";
 import { durationLabel } from "../shared/labels.js";
 import { usePolling } from "../shared/polling.js";
 import { Secret } from "../shared/secrets.js";
+import { Splitter } from "../shared/splitter.js";
 import { loadStyles } from "../shared/styles.js";
 
 loadStyles("keys/style.css");
@@ -51,7 +52,10 @@ export function View({ path }) {
   const refresh = () => Promise.all([tree.root, ...tree.open].map((prefix) => tree.load(prefix)));
   usePolling(refresh, REFRESH_S);
   return html`<div class="split ${selected ? "has-detail" : ""}">
-    <section class="browser" aria-label="Browse"><${Rows} tree=${tree} selected=${selected} view="v2" /></section>
+    <section id="browser" class="browser" aria-label="Browse">
+      <${Rows} tree=${tree} selected=${selected} view="v2" />
+    </section>
+    <${Splitter} controls="browser" />
     <section class="detail" aria-label="Selection">
       ${
         selected
