@@ -3,16 +3,23 @@
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import AsyncGenerator, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
+from contextlib import aclosing
+from itertools import pairwise
 from typing import Final
+
+from twisted.internet.defer import Deferred
 
 from twistedkv.client.kv.watcher import Watcher, cancel_error
 from twistedkv.client.transport.channel import Channel
 from twistedkv.pb.kv_pb2 import Event
 from twistedkv.pb.rpc_pb2 import WatchCreateRequest
+from twistedkv.waiting.deferreds import all_of
 from twistedkv.waiting.periodic import PeriodicCall
 
 _PROGRESS_INTERVAL_S: Final = 0.05  # the server ignores requests while the watch is catching up
+_RATION: Final = 1000  # revisions; etcd mvcc/watcher_group.go, watchBatchMaxRevs
+_MAX_WATCHES: Final = 32
 
 
 async def replay(
@@ -20,7 +27,8 @@ async def replay(
 ) -> AsyncGenerator[Sequence[Event], None]:
     """The events of a watch up to the revision ``last``, inclusive, in pages of whole revisions.
 
-    During an outage, it waits without a time limit.
+    During an outage, it waits without a time limit. If the request asks for fragments, each one is a page, so that a
+    large revision is never in memory as a whole.
 
     Args:
         has_event_at_last: wait for that event instead of a progress notice, which some versions of etcd send too early.
@@ -31,7 +39,7 @@ async def replay(
     """
     if request.start_revision > last:
         return  # the watch would wait for the next change
-    with Watcher(channel, request) as watcher:
+    with Watcher(channel, request, joins_fragments=False) as watcher:
         asking = PeriodicCall(channel.reactor, _PROGRESS_INTERVAL_S, watcher.request_progress)
         try:
             async for response in watcher:
@@ -40,13 +48,59 @@ async def replay(
                 events = _up_to(last, response.events)
                 if events:
                     yield events
-                if watcher.next_revision > last:
+                if watcher.next_revision > last or len(events) < len(response.events):
                     return
                 if response.created and not has_event_at_last:
                     asking.startService()
                     asking.check_now()
         finally:
             asking.stopService()
+
+
+async def replay_in_parallel(
+    channel: Channel,
+    request: WatchCreateRequest,
+    last: int,
+    take: Callable[[Sequence[Event]], Awaitable[None]],
+    watches: int = _MAX_WATCHES,
+) -> None:
+    """Pass the pages of :func:`replay` to ``take``, in any order. The request must not ask for fragments.
+
+    etcd gives a watch that is behind 1,000 revisions in a round, ten times a second at best, and reads up to its newest
+    revision in each round (``mvcc/watchable_store.go``, syncWatchers). But one round serves many watches. So when a
+    page is cut off like that, the remaining revisions are divided among up to ``watches`` new ones.
+    """
+    start, shares = request.start_revision, 0
+    async with aclosing(replay(channel, request, last)) as pages:
+        async for events in pages:
+            await take(events)
+            following = events[-1].kv.mod_revision + 1
+            if _count_revisions(events) >= _RATION:
+                shares = min((last + 1 - following) // (following - start), watches)
+            start = following
+            if shares > 1:
+                break
+        else:
+            return
+    reading = []
+    for first, end in pairwise(start + (last + 1 - start) * share // shares for share in range(shares + 1)):
+        part = WatchCreateRequest()
+        part.CopyFrom(request)
+        part.start_revision = first
+        reading.append(Deferred.fromCoroutine(replay_in_parallel(channel, part, end - 1, take, watches // shares)))
+    try:
+        await all_of(reading)
+    finally:
+        for each in reading:
+            each.cancel()
+
+
+def _count_revisions(events: Sequence[Event]) -> int:
+    count = place = 0
+    while place < len(events):
+        place = bisect_right(events, events[place].kv.mod_revision, place, key=lambda event: event.kv.mod_revision)
+        count += 1
+    return count
 
 
 def _up_to(last: int, events: Sequence[Event]) -> Sequence[Event]:

@@ -53,9 +53,15 @@ class Watcher:
 
     Args:
         is_quiet: do not log outages, because another watch of the caller does.
+        joins_fragments: False returns each fragment as it comes. Then a connection that is lost between two fragments
+            is an error, because the watch would repeat events.
     """
 
-    def __init__(self, channel: Channel, request: WatchCreateRequest, *, is_quiet: bool = False) -> None:
+    def __init__(
+        self, channel: Channel, request: WatchCreateRequest, *, is_quiet: bool = False, joins_fragments: bool = True
+    ) -> None:
+        self._joins_fragments = joins_fragments
+        self._is_between_fragments = False  # that were returned
         self._log = _no_log if is_quiet else _log
         self._name = request.key.decode(errors="backslashreplace")
         self._channel = channel
@@ -182,6 +188,9 @@ class Watcher:
 
     def _lost(self, reason: str) -> None:
         """Continue with a new stream, after a pause that grows until a response arrives."""
+        if self._is_between_fragments:
+            self.cancel()
+            raise RPCError(Code.UNAVAILABLE, reason)
         if self._stream is not None:
             self._stream.cancel()
             self._stream = None
@@ -198,6 +207,9 @@ class Watcher:
         """Update the state. Returns the response for the caller, or None."""
         if response.canceled:
             return self._canceled(response)
+        self._is_between_fragments = response.fragment and not self._joins_fragments
+        if self._is_between_fragments:
+            return response
         if self._fragments is not None:
             self._fragments.events.extend(response.events)
             self._fragments.fragment = response.fragment

@@ -15,7 +15,6 @@ from twistedkv.client.kv.history import oldest_revision
 from twistedkv.client.kv.rangereader import RangeReader
 from twistedkv.client.kv.times import TooEarlyError, known_times, revision_at
 from twistedkv.client.transport.channel import Channel
-from twistedkv.console.actions.latest import latest_revisions
 from twistedkv.console.actions.words import matches, words_of
 from twistedkv.console.encoding import base64_of, bytes_of, number_of, parameter_of
 from twistedkv.console.sessions import Session
@@ -27,7 +26,6 @@ from twistedkv.pb.kv_pb2 import KeyValue
 
 _CELL_BYTES: Final = 1000  # of a value; longer ones are edited on their own page
 _MAX_ROWS: Final = 5000
-_MAX_MARKS: Final = 300
 _PAUSE_KEYS: Final = 2000  # after so many, the page gets the progress, and the server time for other clients
 _PAUSE_S: Final = 0.005
 _LAST_SECOND: Final = 1 << 33  # later ones may not fit into a datetime
@@ -120,13 +118,6 @@ async def read_timeline(session: Session, parameters: Mapping[str, Any]) -> obje
     except CompactedError:
         oldest = await oldest_revision(session.channel, key, end)
     return {"oldest": oldest, "newest": newest, "hasTimes": bool(await known_times(session.channel, [newest]))}
-
-
-async def read_marks(session: Session, parameters: Mapping[str, Any]) -> object:
-    """``revisions`` that have changed keys below ``prefix``, oldest first, and whether that list ``isComplete``."""
-    ranges = [prefix_range(bytes_of(parameters, "prefix"))]
-    now, found = await latest_revisions(session.channel, ranges, 0, _MAX_MARKS, prev_kv=False)
-    return {"revisions": [str(each.number) for each in reversed(found)], "isComplete": now <= _MAX_MARKS}
 
 
 async def find_revision(session: Session, parameters: Mapping[str, Any]) -> object:

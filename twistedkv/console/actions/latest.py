@@ -1,187 +1,202 @@
-"""What has changed lately, at a cost that does not grow with the number of keys or revisions in the cluster."""
+"""What has changed lately, and what was deleted, at a cost that does not grow with the size of the cluster.
+
+Each answer has the ``changes``, newest first, the current ``revision``, and in ``searched`` how far back it has looked
+and why it has stopped there; see :meth:`Lookback.answer`. An action returns one such answer. A stream yields better
+and better ones, and looks at the revisions ``before`` the parameter of that name.
+"""
 
 from __future__ import annotations
 
-from bisect import bisect_right
-from collections import Counter, deque
-from collections.abc import Iterator, Mapping, Sequence
+from collections import defaultdict
+from collections.abc import AsyncGenerator, Mapping, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass, field
-from itertools import takewhile
-from typing import Any, Final, NamedTuple
-
-from twisted.internet.defer import Deferred, TimeoutError
+from heapq import nlargest
+from typing import Any, Final
 
 from twistedkv.client import methods
 from twistedkv.client.kv.history import KeyRevision
-from twistedkv.client.kv.replay import replay
 from twistedkv.client.kv.times import known_times
 from twistedkv.client.transport.channel import Channel
 from twistedkv.console.encoding import base64_of, bytes_of, number_of, preview_of
+from twistedkv.console.past.deletions import Deletion, Grouping, Step, common_prefix, folder_of, is_near, lost_keys
+from twistedkv.console.past.lookback import GLANCE, SEARCH, Effort, End, KeyRange, Lookback, Topic, slices_of, within
 from twistedkv.console.permissions import readable_ranges
 from twistedkv.console.sessions import Session
-from twistedkv.errors import Code, CompactedError, KVError
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.keys import prefix_range
 from twistedkv.pb.kv_pb2 import Event
 
-SHOWN: Final = 10  # revisions
-_WINDOWS: Final = (SHOWN, 100, 1000, 10_000)  # how many revisions are read, until enough of them matter
-_FARTHER: Final = (30_000, 100_000, 300_000, 1_000_000)  # if the server filters the events
-_WIDENING_S: Final = 1.0  # after this time, no larger window is begun
-_TIMEOUT_S: Final = 5.0
+SHOWN: Final = 10  # changes; of deletions, so many of the latest, and so many of the largest
+MAX_MARKS: Final = 200  # of the latest revisions, and as many again from the keys that exist
 _LISTED: Final = 3  # keys; if a revision changes more of them in the same way, they get one line together
-SAMPLED: Final = 500  # events at each end of a revision; to look at a million would stall a member
 
-
-class Revision(NamedTuple):
-    """The events of a revision. Of a large one, only those at both ends are kept; ``omitted`` counts the others."""
-
-    number: int
-    events: Sequence[Event]
-    omitted: int
+Answer = dict[str, Any]
 
 
 @dataclass(slots=True)
 class _Group:
     """The keys that one revision has changed in the same way."""
 
+    count: int = 0
+    lowest: bytes = b""
+    highest: bytes = b""
+    listed: list[dict[str, object]] = field(default_factory=list)  # the first ones
+
+    def add(self, event: Event) -> None:
+        key = event.kv.key
+        self.count += 1
+        self.lowest, self.highest = min(self.lowest or key, key), max(self.highest, key)
+        if self.count <= _LISTED:
+            self.listed.append(_describe(key, 1, event.kv.value))
+
+    def lines(self) -> list[dict[str, object]]:
+        if self.count <= _LISTED:
+            return self.listed
+        return [_describe(folder_of(common_prefix(self.lowest, self.highest)), self.count)]
+
+
+class _Changes:
+    """The groups of one revision, by :attr:`KeyRevision.change`."""
+
+    def __init__(self, revision: int, keys: KeyRange) -> None:
+        self.revision = revision
+        self.groups: dict[str, _Group] = defaultdict(_Group)
+
+    def add(self, event: Event) -> None:
+        self.groups["deleted" if event.type == Event.DELETE else KeyRevision(event, None, b"").change].add(event)
+
+
+@dataclass(slots=True)
+class _Mark:
     revision: int
-    change: str  # see KeyRevision.change
-    omitted: int  # keys that are not in ``events``
-    events: list[Event] = field(default_factory=list)
+    keys: KeyRange
 
-
-class _TooSlowError(KVError):
-    code, text = Code.DEADLINE_EXCEEDED, "the latest changes could not be read in time"
+    def add(self, event: Event) -> None:
+        """Only the revision matters."""
 
 
 async def read_latest(session: Session, parameters: Mapping[str, Any]) -> object:
-    """The latest changes ``after`` a revision that the user may read, newest first, and the current ``revision``.
+    """The latest changes ``after`` a revision that the user may read.
 
-    A change with a ``count`` above 1 stands for that many keys, and is named after the level that contains them.
+    A change with a ``count`` above 1 stands for that many keys, and is named after the folder that contains them.
 
     Args:
-        parameters: with ``deletedIn``, a prefix, only the deletions there of keys without a lease are returned.
+        parameters: with ``deletedIn``, a prefix, this is the last answer of :func:`find_deletions` for it.
     """
-    after, only_lost = number_of(parameters, "after", 0), "deletedIn" in parameters
-    ranges = [prefix_range(bytes_of(parameters, "deletedIn"))] if only_lost else await readable_ranges(session)
-    now, found = await latest_revisions(session.channel, ranges, after, SHOWN, prev_kv=only_lost, only_lost=only_lost)
-    times = await known_times(session.channel, {each.number for each in found})
-    changes = []
-    for group in _groups(found):
-        time = times[group.revision].timestamp() if group.revision in times else 0
-        if len(group.events) > _LISTED:
-            level = _common_level([each.kv.key for each in group.events])
-            changes.append(_line(group, time, name=level, count=len(group.events) + group.omitted, value=b""))
-        else:
-            changes += [_line(group, time, name=each.kv.key, count=1, value=each.kv.value) for each in group.events]
-    return {"revision": str(now), "changes": changes[:SHOWN]}
+    if "deletedIn" in parameters:
+        return await last_of(find_deletions(session, {**parameters, "prefix": parameters["deletedIn"]}))
+    return await last_of(_latest(session, parameters, glance_for(parameters)))
 
 
-def _groups(revisions: Sequence[Revision]) -> list[_Group]:
-    """Group the events by revision and kind of change. A revision is listed once for each range that it has changed."""
-    omitted = Counter[int]()
-    for revision in revisions:
-        omitted[revision.number] += revision.omitted
-    groups: dict[tuple[int, str], _Group] = {}
-    for revision in revisions:
-        number = revision.number
-        for event in revision.events:
-            change = KeyRevision(event, None, b"").change
-            if (number, change) not in groups:
-                # A transaction has few puts, but one deletion can cover any number of keys. So omitted events count as
-                # deletions.
-                groups[number, change] = _Group(number, change, omitted[number] if change == "deleted" else 0)
-            groups[number, change].events.append(event)
-    return list(groups.values())
+def find_earlier_changes(session: Session, parameters: Mapping[str, Any]) -> AsyncGenerator[Answer, None]:
+    """Like :func:`read_latest`, but looks much further."""
+    return _latest(session, parameters, SEARCH)
 
 
-def _line(group: _Group, time: float, *, name: bytes, count: int, value: bytes) -> dict[str, object]:
-    return {
-        "revision": str(group.revision),
-        "change": group.change,
-        "time": time,
-        "name": base64_of(name),
-        "count": count,
-        "bytes": len(value),
-        "preview": preview_of(value),
+async def _latest(session: Session, parameters: Mapping[str, Any], effort: Effort) -> AsyncGenerator[Answer, None]:
+    search = Lookback(session.channel, await readable_ranges(session), Topic(summary=_Changes, kept=SHOWN), effort)
+    await search.begin(after=number_of(parameters, "after", 0), before=number_of(parameters, "before", 0))
+    async for _ in search.windows():
+        times = await known_times(session.channel, {each.revision for each in search.found})
+        changes = []
+        for each in search.found:
+            time = times[each.revision].timestamp() if each.revision in times else 0
+            for change, group in each.groups.items():
+                common = {"revision": str(each.revision), "change": change, "time": time}
+                changes += [common | line for line in group.lines()]
+        yield search.answer(changes[:SHOWN])
+
+
+async def find_deletions(session: Session, parameters: Mapping[str, Any]) -> AsyncGenerator[Answer, None]:
+    """The latest and the largest deletions of keys without a lease below ``prefix``, and how many are ``unlisted``.
+
+    A deletion lasts from its ``revision`` to its ``lastRevision``, and ``isCut`` if it may have begun before the
+    revisions that were read. Its keys have the common ``prefix``, and unless they are many, their ``names`` without it
+    are given. It ``isBack`` if they all exist again.
+
+    Args:
+        parameters: with ``after``, only later revisions are read.
+    """
+    channel = session.channel
+    search = Lookback(channel, await _ranges_below(session, bytes_of(parameters, "prefix")), lost_keys(), SEARCH)
+    await search.begin(after=number_of(parameters, "after", 0), before=number_of(parameters, "before", 0))
+    steps = unlisted = 0
+    lines: dict[Deletion, dict[str, object]] = {}
+
+    def is_cut(deletion: Deletion) -> bool:
+        is_close = is_near(search.oldest, search.oldest_s, deletion.first)
+        return is_close and len(deletion.steps) > 1 and search.end is not End.COMPLETE
+
+    async for _ in search.windows(goes_on=lambda: any(map(is_cut, lines))):
+        if len(search.found) > steps:
+            await _add_times(channel, search.found[steps:])
+            steps = len(search.found)
+            deletions = await Grouping(channel).deletions(search.found)
+            lines = {each: await _describe_deletion(channel, each) for each in _listed(deletions)}
+            unlisted = len(deletions) - len(lines)
+        changes = [line | {"isCut": is_cut(each)} for each, line in lines.items()]
+        yield search.answer(changes) | {"unlisted": unlisted}
+
+
+async def read_marks(session: Session, parameters: Mapping[str, Any]) -> object:
+    """``revisions`` that have changed keys below ``prefix``, oldest first, and whether that list ``isComplete``."""
+    ranges = await _ranges_below(session, bytes_of(parameters, "prefix"))
+    search = Lookback(session.channel, ranges, Topic(summary=_Mark, kept=MAX_MARKS), GLANCE)
+    await search.begin()
+    async for _ in search.windows():
+        pass
+    revisions = {each.revision for each in search.found}
+    is_complete = search.end in (End.COMPLETE, End.COMPACTED)
+    if not is_complete:  # the keys tell when they were last written, however long ago that is
+        key, range_end = ranges[0]
+        request = pb.RangeRequest(key=key, range_end=range_end, keys_only=True, limit=MAX_MARKS)
+        revisions |= {each.mod_revision for each in (await session.channel.unary(methods.RANGE, request)).kvs}
+    return {"revisions": [str(each) for each in sorted(revisions)], "isComplete": is_complete}
+
+
+def glance_for(parameters: Mapping[str, Any]) -> Effort:
+    """The effort for an action. One that continues ``after`` a revision goes further, so that it leaves no gap."""
+    return GLANCE._replace(revisions=SEARCH.revisions) if number_of(parameters, "after", 0) else GLANCE
+
+
+async def last_of(answers: AsyncGenerator[Answer, None]) -> Answer:
+    """The final answer of a search."""
+    async with aclosing(answers):
+        return [each async for each in answers][-1]
+
+
+async def _ranges_below(session: Session, prefix: bytes) -> list[KeyRange]:
+    """What the user may read of a prefix. If that is nothing or unknown, the server decides about all of it."""
+    readable = within(await readable_ranges(session), prefix) if session.user else []
+    return readable or [prefix_range(prefix)]
+
+
+async def _add_times(channel: Channel, steps: Sequence[Step]) -> None:
+    async for some in slices_of(steps, channel.reactor):
+        times = await known_times(channel, [each.revision for each in some])
+        for step in some:
+            step.time_s = times[step.revision].timestamp() if step.revision in times else 0
+
+
+def _listed(deletions: Sequence[Deletion]) -> list[Deletion]:
+    """The latest ones, and the largest of the others: keys that a program deletes all the time must hide no folder."""
+    largest = nlargest(SHOWN, deletions[SHOWN:], key=lambda each: each.count)
+    return [*deletions[:SHOWN], *sorted(largest, key=lambda each: each.last.revision, reverse=True)]
+
+
+async def _describe_deletion(channel: Channel, deletion: Deletion) -> dict[str, object]:
+    prefix, names = deletion.prefix(), deletion.names()
+    line = _describe(prefix if deletion.count == 1 else folder_of(prefix), deletion.count) | {
+        "change": "deleted",
+        "revision": str(deletion.first.revision),
+        "lastRevision": str(deletion.last.revision),
+        "time": deletion.first.time_s,
+        "prefix": base64_of(prefix),
+        "isBack": await deletion.is_back(channel),
     }
+    return line if names is None else line | {"names": [base64_of(each[len(prefix) :]) for each in names]}
 
 
-def _common_level(keys: Sequence[bytes]) -> bytes:
-    """The deepest level that contains all keys; empty if there is none."""
-    pairs = zip(min(keys).split(b"/")[:-1], max(keys).split(b"/")[:-1], strict=False)
-    return b"".join(name + b"/" for name, _ in takewhile(lambda pair: pair[0] == pair[1], pairs))
-
-
-async def latest_revisions(
-    channel: Channel,
-    ranges: Sequence[tuple[bytes, bytes]],
-    after: int,
-    wanted: int,
-    *,
-    prev_kv: bool,
-    only_lost: bool = False,
-) -> tuple[int, list[Revision]]:
-    """The current revision, and the last ``wanted`` revisions that have events in ``ranges``, newest first.
-
-    Args:
-        after: only later revisions are read.
-        only_lost: skip all but deletions of keys without a lease, and look further back. Needs ``prev_kv``.
-    """
-    request = pb.RangeRequest(key=ranges[0][0], keys_only=True)  # of one key, because etcd visits all keys of a range
-    now = (await channel.unary(methods.RANGE, request)).header.revision
-    oldest = after + 1 if 0 < after <= now else 2  # ``after`` is in the future after a restore
-    until_s = channel.reactor.seconds() + _WIDENING_S
-    found: list[Revision] = []
-    end = now
-    for window in (*_WINDOWS, *(_FARTHER if only_lost else ())):
-        start = max(now - window + 1, oldest)
-        if start > end or len(found) >= wanted or channel.reactor.seconds() > until_s:
-            break
-        for key, range_end in ranges:
-            watch = pb.WatchCreateRequest(key=key, range_end=range_end, start_revision=start, prev_kv=prev_kv)
-            if only_lost:
-                watch.filters.append(pb.WatchCreateRequest.NOPUT)
-            reading = Deferred.fromCoroutine(_last_revisions(channel, watch, end, wanted))
-            try:
-                found += await reading.addTimeout(_TIMEOUT_S, channel.reactor)  # a watch waits during an outage
-            except TimeoutError:
-                if end == now:
-                    raise _TooSlowError from None
-                break  # the newer changes are known
-        end = start - 1
-    numbers = sorted({each.number for each in found})[-wanted:]
-    return now, sorted((each for each in found if each.number in numbers), key=lambda each: -each.number)
-
-
-async def _last_revisions(
-    channel: Channel, request: pb.WatchCreateRequest, end: int, wanted: int
-) -> Sequence[Revision]:
-    """The last ``wanted`` revisions of a watch up to the revision ``end``. Compacted revisions are skipped."""
-    found: deque[Revision] = deque(maxlen=wanted)
-    try:
-        async with aclosing(replay(channel, request, end)) as pages:
-            async for events in pages:
-                found += (each for each in _revisions_in(events) if not (request.filters and _had_leases(each)))
-    except CompactedError as error:
-        request.start_revision = max(request.start_revision, error.compact_revision) + 1
-        return await _last_revisions(channel, request, end, wanted)
-    return found
-
-
-def _had_leases(revision: Revision) -> bool:
-    """Whether all keys that a revision has deleted were attached to a lease."""
-    return all(event.prev_kv.lease for event in revision.events)
-
-
-def _revisions_in(events: Sequence[Event]) -> Iterator[Revision]:
-    first = 0
-    while first < len(events):
-        number = events[first].kv.mod_revision
-        end = bisect_right(events, number, first, key=lambda each: each.kv.mod_revision)
-        omitted = max(end - first - 2 * SAMPLED, 0)
-        middle = min(first + SAMPLED, end)
-        yield Revision(number, [*events[first:middle], *events[middle + omitted : end]], omitted)
-        first = end
+def _describe(name: bytes, count: int, value: bytes = b"") -> dict[str, object]:
+    return {"name": base64_of(name), "count": count, "bytes": len(value), "preview": preview_of(value)}

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from contextlib import aclosing, suppress
+from collections.abc import AsyncGenerator, Mapping, Sequence
+from contextlib import aclosing
 from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, Final
@@ -13,12 +13,12 @@ from twistedkv.client.kv.rangereader import RangeReader
 from twistedkv.client.kv.statuses import STATUSES, Status, entries_in, maintenance_key, report_key, statuses_of
 from twistedkv.client.kv.times import known_times
 from twistedkv.client.transport.channel import Channel
-from twistedkv.console.actions.latest import latest_revisions
+from twistedkv.console.actions.latest import Answer, glance_for, last_of
 from twistedkv.console.encoding import base64_of, number_of
+from twistedkv.console.past.lookback import SEARCH, Effort, KeyRange, Lookback, Topic, within
 from twistedkv.console.permissions import readable_ranges, split_into_prefixes
 from twistedkv.console.sessions import Session
 from twistedkv.errors import PermissionDeniedError
-from twistedkv.pb.keys import FROM_KEY, prefix_end
 from twistedkv.pb.kv_pb2 import Event, KeyValue
 
 MAX_KEYS: Final = 2000  # that are read below each of the two prefixes
@@ -42,6 +42,21 @@ class _Read:
         """Whether this key would have been read if it existed."""
         is_readable = any(start <= key < (end or start + b"\0") for start, end in self.ranges)
         return is_readable and (self.first_unread is None or key < self.first_unread)
+
+
+@dataclass(slots=True)
+class _Moves:
+    """The first instances that came, changed or went in one revision."""
+
+    revision: int
+    keys: KeyRange
+    changes: list[dict[str, object]] = field(default_factory=list)
+
+    def add(self, event: Event) -> None:
+        instance = _instance_in(event) if len(self.changes) < _CHANGES else None
+        if instance is not None:
+            change = "went" if event.type == Event.DELETE else "came" if event.kv.version == 1 else "changed"
+            self.changes.append(_describe(instance, event.kv.key, self.revision, None) | {"change": change})
 
 
 async def read_services(session: Session, parameters: Mapping[str, Any]) -> object:
@@ -81,34 +96,43 @@ async def read_services(session: Session, parameters: Mapping[str, Any]) -> obje
 
 
 async def read_service_changes(session: Session, parameters: Mapping[str, Any]) -> object:
-    """The instances that came, changed and went ``after`` a revision, newest first, and the current ``revision``."""
+    """The instances that came, changed and went ``after`` a revision, as an answer of :mod:`.latest`."""
+    return await last_of(_changes(session, parameters, glance_for(parameters)))
+
+
+def find_earlier_service_changes(session: Session, parameters: Mapping[str, Any]) -> AsyncGenerator[Answer, None]:
+    """Like :func:`read_service_changes`, but looks much further."""
+    return _changes(session, parameters, SEARCH)
+
+
+async def _changes(session: Session, parameters: Mapping[str, Any], effort: Effort) -> AsyncGenerator[Answer, None]:
     ranges = await _readable(session, SERVICES)
-    if not ranges:
-        return {"revision": "0", "changes": []}
-    after = number_of(parameters, "after", 0)
-    now, found = await latest_revisions(session.channel, ranges, after, _CHANGES, prev_kv=True)
-    events = [event for each in found for event in each.events][:_CHANGES]
-    times = await known_times(session.channel, {each.kv.mod_revision for each in events})
-    changes = []
-    for event in events:
-        is_gone, revision = event.type == Event.DELETE, event.kv.mod_revision
-        with suppress(ValueError):  # it was no instance
-            each = Instance.parse(event.kv.key, event.prev_kv.value if is_gone else event.kv.value)
-            change = "went" if is_gone else "came" if event.kv.version == 1 else "changed"
-            changes.append(_describe(each, event.kv.key, revision, times.get(revision)) | {"change": change})
-    return {"revision": str(now), "changes": changes}
+    topic = Topic(summary=_Moves, kept=_CHANGES, selects=lambda event: _instance_in(event) is not None, prev_kv=True)
+    search = Lookback(session.channel, ranges, topic, effort)
+    if ranges:
+        await search.begin(after=number_of(parameters, "after", 0), before=number_of(parameters, "before", 0))
+    async for _ in search.windows():
+        times = await known_times(session.channel, {each.revision for each in search.found})
+        changes = []
+        for moves in search.found:
+            time = times[moves.revision].timestamp() if moves.revision in times else 0
+            changes += [each | {"time": time} for each in moves.changes]
+        yield search.answer(changes[:_CHANGES])
 
 
-async def _readable(session: Session, prefix: bytes) -> list[tuple[bytes, bytes]]:
+def _instance_in(event: Event) -> Instance | None:
+    try:
+        return Instance.parse(event.kv.key, event.prev_kv.value if event.type == Event.DELETE else event.kv.value)
+    except ValueError:
+        return None
+
+
+async def _readable(session: Session, prefix: bytes) -> list[KeyRange]:
     """The ranges below a prefix that the user may read. A trial would appear in the audit log."""
-    last = prefix_end(prefix)
-    found = []
-    with suppress(PermissionDeniedError):
-        for key, range_end in await readable_ranges(session):
-            start, end = max(key, prefix), last if range_end == FROM_KEY else min(range_end or key + b"\0", last)
-            if start < end:
-                found.append((start, end if range_end else b""))
-    return found
+    try:
+        return within(await readable_ranges(session), prefix)
+    except PermissionDeniedError:
+        return []
 
 
 async def _read(channel: Channel, ranges: Sequence[tuple[bytes, bytes]], revision: int = 0) -> _Read:

@@ -1,0 +1,1 @@
+"""Searches the history backwards, and recognises the deletions in it. The actions turn the results into answers."""
