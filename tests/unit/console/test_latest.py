@@ -7,9 +7,10 @@ from typing import Any
 
 from tests.support.memorycluster import MemoryClusterCase
 from twistedkv.client import methods
-from twistedkv.console.actions import latest, services
+from twistedkv.console.actions import services
 from twistedkv.console.actions.latest import SHOWN, read_latest
 from twistedkv.console.actions.table import Action
+from twistedkv.console.past import lookback
 from twistedkv.console.sessions import Session
 from twistedkv.pb import rpc_pb2 as pb
 
@@ -47,8 +48,8 @@ class LatestTests(MemoryClusterCase):
         self.assertEqual(self.latest(), newest)
 
     def test_large_deletion(self) -> None:
-        """Although only the ends of a large revision are looked at, all of its keys are counted and covered."""
-        self.patch(latest, "SAMPLED", 2)
+        """Although a large revision is read in slices, all of its keys are counted and covered."""
+        self.patch(lookback, "SLICE", 2)
         for name in ("a/x/1", "a/x/2", "a/x/3", "a/x/4", "a/x/5", "a/x/6", "a/y"):
             self.put(name)
         self.delete(b"a/", b"a0")

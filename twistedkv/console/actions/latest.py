@@ -125,10 +125,14 @@ async def find_deletions(session: Session, parameters: Mapping[str, Any]) -> Asy
     lines: dict[Deletion, dict[str, object]] = {}
 
     def is_cut(deletion: Deletion) -> bool:
-        is_close = is_near(search.oldest, search.oldest_s, deletion.first)
-        return is_close and len(deletion.steps) > 1 and search.end is not End.COMPLETE
+        if search.end is End.COMPLETE or (search.end is End.COMPACTED and len(deletion.steps) == 1):
+            return False
+        return is_near(search.oldest, search.oldest_s, deletion.first)
 
-    async for _ in search.windows(goes_on=lambda: any(map(is_cut, lines))):
+    def has_cut_deletion() -> bool:
+        return any(map(is_cut, lines))
+
+    async for _ in search.windows(goes_on=has_cut_deletion):
         if len(search.found) > steps:
             await _add_times(channel, search.found[steps:])
             steps = len(search.found)

@@ -1,14 +1,13 @@
 // Chooses a moment in the history of the cluster. With etcd, which records no times, there are only revisions.
 import { useEffect, useState } from "preact/hooks";
 import { subscribe } from "../changes/feed.js";
-import { when } from "../overview/live.js";
 import { ask } from "../server/api.js";
 import { messageOf } from "../server/request.js";
 import { useAnswer } from "../shared/answers.js";
-import { addressOf, keyLabel } from "../shared/bytes.js";
 import { html, withValue } from "../shared/html.js";
 import { icon } from "../shared/icons.js";
-import { clockLabel, countLabel, durationLabel } from "../shared/labels.js";
+import { clockLabel, durationLabel } from "../shared/labels.js";
+import { Deleted } from "./deleted.js";
 
 const REFRESH_MS = 1000; // of the slider's ends, while keys change
 const EMPTY_STORE = 1; // the revision before the first change
@@ -87,30 +86,4 @@ export function Slider({ prefix, revision, onChange }) {
     </details>
     ${error && html`<p class="error" role="alert">${error}</p>`}
   </div>`;
-}
-
-/**
- * The latest deletions in a folder. Each leads to the moment before it.
- * @param {{prefix: string, onChange: (revision: number) => void}} properties
- */
-function Deleted({ prefix, onChange }) {
-  const [answer, error] = useAnswer((signal) => ask("latest", { after: "0", deletedIn: prefix }, signal), []);
-  if (!answer?.changes.length) {
-    const text = answer
-      ? "The latest changes have deleted nothing here but keys with a lease."
-      : "Reading the history…";
-    return html`<p class=${error ? "error" : "muted"}>${error || text}</p>`;
-  }
-  /** @param {server.LatestChange} deletion */
-  const line = (deletion) => {
-    const { name, count, revision } = deletion;
-    const before = Number(revision) - 1;
-    const label = `${keyLabel(name) || "several folders"}${count > 1 ? `, ${countLabel(count, "key")}` : ""}`;
-    const link =
-      name === prefix
-        ? html`<button onClick=${() => onChange(before)}>${label}</button>`
-        : html`<a class="button" href="${addressOf(name)}${count > 1 ? `?${before}` : ""}">${label}</a>`;
-    return html`<li>${link} ${when(deletion)}</li>`;
-  };
-  return html`<ul>${answer.changes.map(line)}</ul>`;
 }

@@ -1,7 +1,9 @@
 // Answers that are kept current while keys change, at a small share of the server's time.
 import { useEffect, useState } from "preact/hooks";
 import { subscribe } from "../changes/feed.js";
+import { follow } from "../server/api.js";
 import { messageOf } from "../server/request.js";
+import { addressOf } from "../shared/bytes.js";
 import { html } from "../shared/html.js";
 import { clockLabel, timeLabel } from "../shared/labels.js";
 import { usePolling } from "../shared/polling.js";
@@ -60,13 +62,45 @@ export function useLive(read, { prefixes = [""], rest = 2 } = {}) {
 }
 
 /**
- * The new changes, followed by those that were known, unless a restore has undone those.
+ * The new changes, followed by those that were known, unless a restore has undone those, or there is a gap between.
  * @template T
  * @param {server.Latest<T>} news @param {server.Latest<T> | undefined} before @param {number} kept
  */
 export function joined(news, before, kept) {
-  const older = before && Number(before.revision) <= Number(news.revision) ? before.changes : [];
-  return { ...news, changes: [...news.changes, ...older].slice(0, kept) };
+  const follows = before && Number(before.revision) <= Number(news.revision) && news.searched.end === "complete";
+  if (!follows) return news;
+  return { ...news, changes: [...news.changes, ...before.changes].slice(0, kept), searched: before.searched };
+}
+
+/** A folder as it was before a deletion, or the page of a single key. @param {server.LatestChange} deletion */
+export function addressBefore({ name, count, revision }) {
+  return `${name ? addressOf(name) : "#/keys/%"}${count > 1 ? `?${Number(revision) - 1}` : ""}`;
+}
+
+/**
+ * Go to the moment before the whole deletion, of which a line among the latest changes may be only one transaction.
+ * @param {MouseEvent} click @param {server.LatestChange} line
+ */
+export async function openDeletion(click, line) {
+  if (click.ctrlKey || click.metaKey || click.shiftKey) return;
+  click.preventDefault();
+  const [here, revision] = [location.hash, Number(line.revision)];
+  const prefix = btoa(atob(line.name).match(/^\/*[^/]+\//)?.[0] ?? "");
+  /** @param {server.Deletion} each */
+  const covers = (each) =>
+    Number(each.revision) <= revision &&
+    revision <= Number(each.lastRevision) &&
+    atob(line.name).startsWith(atob(each.name));
+  let whole;
+  try {
+    for await (const { changes, searched } of follow("deleted", { prefix, before: "0" })) {
+      whole = changes.find(covers);
+      if (whole ? !whole.isCut : Number(searched.oldest) <= revision) break;
+    }
+  } catch {
+    // The line's own revision has to do; the folder's page reports what is wrong.
+  }
+  if (location.hash === here) location.hash = addressBefore(whole ?? line);
 }
 
 /** When something happened. etcd records no times. @param {server.Dated} dated */

@@ -8,7 +8,8 @@ import { emptyState, icon } from "../shared/icons.js";
 import { countLabel, sizeLabel } from "../shared/labels.js";
 import { Secret } from "../shared/secrets.js";
 import { loadStyles } from "../shared/styles.js";
-import { joined, useLive, when } from "./live.js";
+import { useEarlier } from "./earlier.js";
+import { addressBefore, joined, openDeletion, useLive, when } from "./live.js";
 
 loadStyles("overview/style.css");
 
@@ -71,11 +72,12 @@ function Largest() {
 function lineOf(latest) {
   const { name, revision, change, count, bytes, preview } = latest;
   const value = change !== "deleted" && html`<${Secret} name=${name}>${toText(preview) ?? sizeLabel(bytes)}<//>`;
-  const before = count > 1 && change === "deleted" ? `?${Number(revision) - 1}` : ""; // to bring the folder back
-  const address = `${name ? addressOf(name) : ALL_KEYS}${before}`;
+  const isFolderGone = count > 1 && change === "deleted";
+  const address = isFolderGone ? addressBefore(latest) : name ? addressOf(name) : ALL_KEYS;
+  const open = (/** @type {MouseEvent} */ click) => isFolderGone && openDeletion(click, latest);
   return html`<li key="${revision} ${change} ${name}" class=${change}>
     <span class="badge ${BADGES[change]}">${change}</span>${" "}
-    <a class="label" href=${address}>${keyLabel(name) || "several folders"}</a>${" "}
+    <a class="label" href=${address} onClick=${open}>${keyLabel(name) || "several folders"}</a>${" "}
     <span class="excerpt muted">${count > 1 ? countLabel(count, "key") : value}</span>${" "}
     ${when(latest)}
   </li>`;
@@ -88,8 +90,9 @@ async function readLatest(signal, before) {
 
 function Latest() {
   const [answer, error] = useLive(readLatest);
+  const { changes, note, isComplete } = useEarlier("earlier-changes", answer, CHANGES);
   if (!answer) return unknown(error);
-  if (answer.changes.length) return html`<ol class="latest">${answer.changes.map(lineOf)}</ol>`;
+  if (changes.length || !isComplete) return html`<ol class="latest">${changes.map(lineOf)}</ol>${note}`;
   return emptyState(
     "pulse",
     html`Nothing has changed lately. Try <code class="command">tkv put greeting hello</code>.`,

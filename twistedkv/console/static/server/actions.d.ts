@@ -50,6 +50,9 @@ declare namespace server {
     defragment: [{ ids: string[] }, { id: string; size: number; newSize?: number }];
     "delete-level": [{ prefix: string } & Planning, Line];
     edit: [{ edits: Edit[] } & Planning, Line];
+    deleted: [{ prefix: string; before: string }, Latest<Deletion> & { unlisted: number }];
+    "earlier-changes": [{ before: string }, Latest<LatestChange>];
+    "earlier-service-changes": [{ before: string }, Latest<ServiceChange>];
     export: [
       { prefix: string; revision: string; isYaml: boolean; isPreview?: boolean },
       Progress & { text: string; names: string[] },
@@ -141,13 +144,27 @@ declare namespace server {
   };
 
   // The first page, and services. A time is 0 if it is not known.
-  type Latest<T> = { revision: string; changes: T[] };
+  type Latest<T> = { revision: string; changes: T[]; searched: Searched };
+  type Searched = {
+    oldest: string;
+    time: number;
+    end: "" | "complete" | "compacted" | "full" | "distance" | "time"; // empty while the search goes on
+    done: number;
+    of: number;
+  };
   type Dated = { name: string; revision: string; time: number };
   type LatestChange = Dated & {
     change: "created" | "changed" | "deleted";
     count: number;
     bytes: number;
     preview: string;
+  };
+  type Deletion = LatestChange & {
+    lastRevision: string;
+    prefix: string;
+    names?: string[];
+    isBack: boolean;
+    isCut: boolean;
   };
   type Instance = Dated & { service: string; address: string; tags: string[] };
   type ServiceChange = Instance & { change: "came" | "changed" | "went" };

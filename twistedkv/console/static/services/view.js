@@ -1,6 +1,7 @@
 // The services below services/, with their instances and how they are doing, and what came and went lately.
 import { useRef, useState } from "preact/hooks";
 import { useFeedProblem } from "../changes/feed.js";
+import { useEarlier } from "../overview/earlier.js";
 import { joined, useLive, when } from "../overview/live.js";
 import { ask } from "../server/api.js";
 import { addressOf, keyLabel } from "../shared/bytes.js";
@@ -124,24 +125,31 @@ async function readChanges(signal, before) {
   return joined(await ask("service-changes", { after: before?.revision ?? "0" }, signal), before, CHANGES);
 }
 
-/** @param {{changes: server.ServiceChange[]}} properties */
-function Lately({ changes }) {
+/**
+ * @param {{changes: server.ServiceChange[], among: number, isComplete: boolean, note: Markup}} properties
+ * `among`: the number of changes before the user's filter
+ */
+function Lately({ changes, among, isComplete, note }) {
+  const none = `No instance has come or gone${isComplete ? "" : " in the part of the history that was read"}.`;
+  const noMatch = `Nothing matches among the last ${countLabel(among, "change")}.`;
   return html`<section class="card lately" aria-labelledby="lately">
     <h2 id="lately">${icon("history")}Came and went</h2>
-    ${!changes.length && html`<p class="empty">No instance has come or gone lately.</p>`}
+    ${!changes.length && html`<p class="empty">${among ? noMatch : none}</p>`}
     <ol>${changes.map(
       (each) => html`<li key="${each.revision} ${each.name}">
         <span class="badge ${BADGES[each.change]}">${each.change}</span>${" "}
         <span><strong>${each.service}</strong> ${addressLink(each)}</span> ${when(each)}
       </li>`,
     )}</ol>
+    ${note}
   </section>`;
 }
 
 export function View() {
   const [answer, error] = useLive((signal) => ask("services", {}, signal), REPORTED);
-  const [lately] = useLive(readChanges, LISTED);
-  const problem = useFeedProblem();
+  const [latest, latestError] = useLive(readChanges, LISTED);
+  const lately = useEarlier("earlier-service-changes", latest, CHANGES);
+  const problem = useFeedProblem() || latestError;
   const [filter, setFilter] = useState("");
   const search = useRef(/** @type {HTMLInputElement | null} */ (null));
   useShortcut("/", "Search services", () => search.current?.select());
@@ -154,7 +162,7 @@ export function View() {
   const names = [...new Set(found.map((each) => each.service))];
   const [shown, pages] = usePages(names, SERVICES_SHOWN, "services");
   if (answer && !answer.mayRead) return html`<div class="services">${emptyState("lock", REFUSED)}</div>`;
-  const changes = lately?.changes.filter(matches) ?? [];
+  const changes = lately.changes.filter(matches);
   const hasAny = instances.length > 0;
   return html`<div class="services">
     ${(error || problem) && html`<p class="error" role="alert">${error || problem}</p>`}
@@ -178,7 +186,11 @@ export function View() {
         ${pages}
         ${malformed.length > 0 && html`<${Malformed} keys=${malformed} />`}
       </div>
-      ${(hasAny || changes.length > 0) && lately && html`<${Lately} changes=${changes} />`}
+      ${
+        latest &&
+        (hasAny || changes.length > 0 || !lately.isComplete) &&
+        html`<${Lately} ...${lately} changes=${changes} among=${lately.changes.length} />`
+      }
     </div>
   </div>`;
 }

@@ -1,0 +1,104 @@
+// Searches of the history. Each says how far back it has looked and why it has stopped, and offers to go on.
+import { useEffect, useState } from "preact/hooks";
+import { follow } from "../server/api.js";
+import { messageOf } from "../server/request.js";
+import { html } from "../shared/html.js";
+import { clockLabel, numberLabel } from "../shared/labels.js";
+import { loadStyles } from "../shared/styles.js";
+
+loadStyles("overview/earlier.css");
+
+/** @typedef {"deleted" | "earlier-changes" | "earlier-service-changes"} Stream */
+
+/** Why a search has stopped before the beginning. @type {Partial<Record<server.Searched["end"], string>>} */
+const REASONS = {
+  compacted: "Older history was compacted.",
+  distance: "Older history was not read.",
+  full: "Older history was not read.",
+  time: "There was no time to read older history.",
+};
+
+/**
+ * The best answer of a search so far. When it is repeated, the last answer stays until the new one is final.
+ * @template {Stream} Name
+ * @param {Name} stream
+ * @param {server.Streams[Name][0] | null} parameters null for no search
+ * @param {unknown} [occasion] the search is repeated when this changes
+ */
+export function useSearch(stream, parameters, occasion) {
+  const question = JSON.stringify(parameters);
+  const [attempts, setAttempts] = useState(0);
+  const [state, setState] = useState(
+    /** @type {{question?: string, answer?: server.Streams[Name][1], error?: string}} */ ({}),
+  );
+  useEffect(() => {
+    if (!parameters) return undefined;
+    const request = new AbortController();
+    const known = state.question === question && state.answer?.searched.end ? state.answer : undefined;
+    let answer = known;
+    /** @param {string} [error] */
+    const show = (error) => request.signal.aborted || setState({ question, answer, error });
+    const read = async () => {
+      show();
+      for await (const line of follow(stream, parameters, request.signal)) {
+        if (line.searched.end || !known) answer = line;
+        show();
+        if (line.searched.end) return;
+      }
+      throw new Error("The connection was lost.");
+    };
+    read().catch((failure) => show(messageOf(failure)));
+    return () => request.abort();
+  }, [question, occasion, attempts]);
+  const { answer = undefined, error = "" } = state.question === question ? state : {};
+  return { answer, error, retry: () => setAttempts(attempts + 1) };
+}
+
+/**
+ * The changes of a live answer, followed by those that the user has asked to look further for.
+ * @template {Exclude<Stream, "deleted">} Name
+ * @param {Name} stream @param {server.Streams[Name][1] | undefined} latest
+ * @param {number} wanted with so many changes, the list is what it claims to be, and needs no note
+ */
+export function useEarlier(stream, latest, wanted) {
+  /** @typedef {server.Streams[Name][1]["changes"]} Changes */
+  const start = latest?.searched.oldest;
+  const [asked, setAsked] = useState(/** @type {{start?: string, before: string, found: Changes} | null} */ (null));
+  const further = asked?.start === start ? asked : null; // otherwise there would be a gap between the two
+  const { answer, error, retry } = useSearch(stream, further && { before: further.before });
+  const found = /** @type {Changes} */ ([...(further?.found ?? []), ...(answer?.changes ?? [])]);
+  const changes = /** @type {Changes} */ ([...(latest?.changes ?? []), ...found].slice(0, wanted));
+  const searched = further ? answer?.searched : latest?.searched;
+  /** @param {string} before */
+  const onFurther = (before) => (before === further?.before ? retry() : setAsked({ start, before, found }));
+  const note =
+    latest &&
+    changes.length < wanted &&
+    html`<${Searched} searched=${searched} error=${error} onRetry=${retry} onFurther=${onFurther} />`;
+  return { changes, note, isComplete: searched?.end === "complete" };
+}
+
+/**
+ * The progress of a search, or how far it has come. Nothing if it has read the whole history.
+ * @param {{searched?: server.Searched, error: string, onRetry: () => void, onFurther: (before: string) => void}} properties
+ */
+export function Searched({ searched, error, onRetry, onFurther }) {
+  if (error) {
+    return html`<p class="searched" role="alert">
+      <span class="error">The search has failed, so this list may be incomplete: ${error}</span>
+      <button onClick=${onRetry}>Try again</button>
+    </p>`;
+  }
+  if (!searched?.end) {
+    return html`<p class="searched muted">
+      <progress aria-label="Revisions that were read" value=${searched?.done} max=${searched?.of}></progress>
+      Reading the history…${searched && ` ${numberLabel(searched.done)} of ${numberLabel(searched.of)} revisions`}
+    </p>`;
+  }
+  const { end, oldest, time } = searched;
+  if (end === "complete") return null;
+  return html`<p class="searched muted" role="status">
+    <span>Looked back to ${time ? `${clockLabel(time)}, ` : ""}revision ${oldest}. ${REASONS[end]}</span>
+    ${end !== "compacted" && html`<button onClick=${() => onFurther(oldest)}>Look further</button>`}
+  </p>`;
+}
