@@ -28,15 +28,16 @@ class OperationTests(SharedServerCase):
         expect(page.get_by_role("heading", name="new")).to_be_visible()
         expect(page.locator(".facts")).to_contain_text("8 min")
         self.press("Copy to")
-        self.confirm("Copy", name="copy")
+        self.dialog(name="copy").get_by_role("checkbox").check()  # the copy cannot have the lease
+        self.confirm("Copy 1 key")
         expect(page.get_by_role("heading", name="copy")).to_be_visible()
         self.press("Rename")
-        self.confirm("Rename", name="taken")
-        expect(page.get_by_role("dialog")).to_contain_text("taken already exists")
-        self.confirm("Rename", name="moved")
+        expect(self.dialog(name="taken").get_by_role("group", name="Left out")).to_contain_text("taken")
+        expect(self.dialog().get_by_role("button", name="Rename")).to_be_disabled()
+        self.confirm("Rename 1 key", name="moved")
         expect(page.get_by_role("heading", name="moved")).to_be_visible()
         self.press("Delete")
-        self.confirm("Delete")
+        self.confirm("Delete 1 key")
         expect(page.get_by_text("This key does not exist")).to_be_visible()
         found = self.call(RangeRequest(key=FROM_KEY, range_end=FROM_KEY)).kvs
         self.assertEqual([(pair.key, pair.lease > 0) for pair in found], [(b"new", True), (b"taken", False)])
@@ -46,19 +47,13 @@ class OperationTests(SharedServerCase):
         self.open_with({f"a/{number}": str(number) for number in range(120)})
         self.row("a/").click()
         page = self.page
-        self.press("Rename")
-        expect(page.get_by_role("dialog")).to_contain_text("Renames 120 keys")
-        self.confirm("Rename", name="b/c")  # still a level
+        self.choose("Rename")
+        self.confirm("Rename 120 keys", name="b/c")  # still a level
         expect(page.get_by_role("heading", name="b/c/")).to_be_visible()
         self.assertEqual(self.call(RangeRequest(key=b"a/", range_end=b"a0")).count, 0)
         self.assertEqual(self.value_of("b/c/77"), "77")
-        self.press("Delete")
-        delete = page.get_by_role("dialog").get_by_role("button", name="Delete 120 keys")
-        self.dialog(name="b/")
-        delete.click()
-        expect(page.get_by_role("dialog")).to_contain_text("Type exactly b/c/ to confirm")
-        self.dialog(name="b/c/")
-        delete.click()
+        self.choose("Delete")
+        self.confirm("Delete 120 keys", prefix="b/c/")
         expect(page.get_by_text("This cluster has no keys yet")).to_be_visible()
 
     def test_read_only(self) -> None:

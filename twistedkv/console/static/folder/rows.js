@@ -1,7 +1,7 @@
 // What the tables of a folder have in common: their rows from the server, and the cells.
 import { useEffect, useState } from "preact/hooks";
 import { subscribe } from "../changes/feed.js";
-import { readingLabel } from "../keys/changing.js";
+import { readingLabel } from "../plans/words.js";
 import { follow } from "../server/api.js";
 import { isAborted, messageOf } from "../server/request.js";
 import { addressOf, keyLabel, toBytes } from "../shared/bytes.js";

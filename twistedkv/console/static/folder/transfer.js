@@ -1,6 +1,7 @@
 // Exports a folder to a file and imports one, with the formats of `tkv export` and `tkv import`.
-import { useState } from "preact/hooks";
-import { carryOut, readingLabel } from "../keys/changing.js";
+import { useLayoutEffect, useState } from "preact/hooks";
+import { askAbout } from "../plans/confirm.js";
+import { readingLabel } from "../plans/words.js";
 import { follow } from "../server/api.js";
 import { useAnswer } from "../shared/answers.js";
 import { fromBytes, keyLabel, typedKey } from "../shared/bytes.js";
@@ -8,8 +9,7 @@ import { confirm } from "../shared/dialogs.js";
 import { saveFile } from "../shared/files.js";
 import { html, withValue } from "../shared/html.js";
 import { countLabel, sizeLabel } from "../shared/labels.js";
-import { looksSecret, Secret } from "../shared/secrets.js";
-import { checked, Plan } from "./preview.js";
+import { Secret } from "../shared/secrets.js";
 
 const PREVIEW = 4000; // characters
 const MAX_FILE_BYTES = 16_000_000; // the console's server, which may be a member, holds all keys of a file in memory
@@ -38,7 +38,7 @@ function ExportPreview({ parameters }) {
   const [format, setFormat] = useState("JSON");
   const [start, error] = useAnswer(
     async (signal) => {
-      const found = { text: "", of: 0, names: /** @type {string[]} */ ([]) };
+      const found = { text: "", of: 0, secret: "" };
       for await (const line of follow(
         "export",
         { ...parameters, isYaml: format === "YAML", isPreview: true },
@@ -59,65 +59,51 @@ function ExportPreview({ parameters }) {
     ${
       start &&
       html`<p>The file has ${countLabel(start.of, "key")} with all values, secret ones too, and begins like this:</p>
-        <${Secret} name=${start.names.find(looksSecret) ?? ""}>
+        <${Secret} name=${start.secret} isSecret=${Boolean(start.secret)}>
           <pre class="value change-list" tabindex="0">${start.text.slice(0, PREVIEW)}</pre>
         <//>`
     }`;
 }
 
-/** @typedef {{parameters?: server.Streams["import"][0], plan?: server.Plan | null}} Choice */
-
 /** @param {string} prefix base64 */
 export function importFile(prefix) {
-  /** @type {Choice} */
-  const choice = {};
-  return confirm({
-    title: "Import keys",
-    content: html`<${ImportPreview} prefix=${prefix} choice=${choice} />`,
-    action: "Import",
-    act: (_, report, signal) => {
-      const { seen } = checked(choice.plan ?? null);
-      return choice.parameters && carryOut("import", { ...choice.parameters, seen }, "Imported", report, signal);
-    },
+  return askAbout({
+    stream: "import",
+    parameters: null,
+    title: `Import keys${prefix ? ` into ${keyLabel(prefix)}` : ""}`,
+    about: "Reads JSON, YAML, TOML, INI and .env files, and the exports of twistedkv, etcd and Consul.",
+    Fields: (properties) => html`<${ImportFields} prefix=${prefix} ...${properties} />`,
   });
 }
 
-/** @param {{prefix: string, choice: Choice}} properties `choice` gets what the preview shows */
-function ImportPreview({ prefix, choice }) {
-  const [file, setFile] = useState(/** @type {{name: string, content: string} | null} */ (null));
-  const [[from, to], setPrefixes] = useState(["", ""]);
-  const [nested, setNested] = useState(/** @type {string | null} */ (null)); // null until the file needs a choice
-  const [error, setError] = useState("");
+/** @param {import("../plans/confirm.js").FieldProperties<"import"> & {prefix: string}} properties */
+function ImportFields({ prefix, problem, onChange }) {
+  const [chosen, setChosen] = useState(/** @type {File | undefined} */ (undefined));
+  const [read, error] = useAnswer(async () => chosen && { chosen, content: await contentOf(chosen) }, [chosen]);
+  const [from, setFrom] = useState("");
+  const [to, setTo] = useState(keyLabel(prefix));
+  const [nested, setNested] = useState(""); // empty until the file needs a choice
+  const file = read && read.chosen === chosen ? { name: read.chosen.name, content: read.content } : null;
+  useLayoutEffect(() => {
+    const target = to && !from && !to.endsWith("/") ? `${to}/` : to; // but any beginning may replace another one
+    onChange(file && { ...file, from: typedKey(from), to: typedKey(target), nested });
+  }, [chosen, read, from, to, nested]);
+  useLayoutEffect(() => {
+    if (problem.includes("--nested")) setNested(nested || "keys");
+  }, [problem]);
   /** @param {EventAt<HTMLInputElement>} event */
-  const read = async ({ currentTarget: { files } }) => {
-    const [chosen] = files ?? [];
-    choice.plan = null;
-    setFile(null);
-    setNested(null);
-    const isTooLarge = chosen?.size > MAX_FILE_BYTES;
-    setError(isTooLarge ? `The console imports at most ${sizeLabel(MAX_FILE_BYTES)}. Use tkv import.` : "");
-    if (!chosen || isTooLarge) return;
-    setFile({ name: chosen.name, content: fromBytes(new Uint8Array(await chosen.arrayBuffer())) });
-    if (/(^|\.)env(\.|$)/i.test(chosen.name)) setPrefixes(["", keyLabel(prefix)]); // variables have no folder
-  };
-  const parameters = file && { ...file, from: typedKey(from), to: typedKey(to), nested: nested ?? "" };
-  /** @param {server.Plan | null} plan @param {string} problem */
-  const note = (plan, problem) => {
-    Object.assign(choice, { plan, parameters });
-    if (nested === null && problem.includes("--nested")) setNested("keys");
+  const choose = ({ currentTarget: { files } }) => {
+    setChosen(files?.[0]);
+    setNested("");
   };
   return html`
-    <p>Reads JSON, YAML and .env files, and the exports of twistedkv, etcd and Consul. Other keys are kept.</p>
-    <label>File<input type="file" required onChange=${read} /></label>
+    <label>File<input type="file" required autofocus onChange=${choose} /></label>
     <div class="pair">
-      <label>Take the keys that start with
-        <input value=${from} placeholder="all" spellcheck=${false}
-          onInput=${withValue((text) => setPrefixes([text, to]))} />
+      <label>Into the folder
+        <input value=${to} placeholder="none" spellcheck=${false} onInput=${withValue(setTo)} />
       </label>
-      <label>and replace that beginning by
-        <input value=${to} placeholder="nothing" spellcheck=${false} list="this-folder"
-          onInput=${withValue((text) => setPrefixes([from, text]))} />
-        <datalist id="this-folder"><option value=${keyLabel(prefix)} /></datalist>
+      <label>Only keys that start with (which is removed)
+        <input value=${from} placeholder="all keys" spellcheck=${false} onInput=${withValue(setFrom)} />
       </label>
     </div>
     ${
@@ -126,10 +112,13 @@ function ImportPreview({ prefix, choice }) {
         <option value="keys">keys such as db/host</option><option value="values">JSON values</option>
       </select></label>`
     }
-    ${error && html`<p class="error" role="alert">${error}</p>`}
-    ${
-      parameters &&
-      html`<${Plan} inputs=${[file, from, to, nested]} skipped="that had a lease" onPlan=${note}
-        read=${(/** @type {AbortSignal} */ signal) => follow("import", { ...parameters, isPreview: true }, signal)} />`
-    }`;
+    ${error && html`<p class="error" role="alert">${error}</p>`}`;
+}
+
+/** @param {File} file @returns {Promise<string>} base64 */
+async function contentOf(file) {
+  if (file.size > MAX_FILE_BYTES) {
+    throw new Error(`The console imports at most ${sizeLabel(MAX_FILE_BYTES)}. Use tkv import.`);
+  }
+  return fromBytes(new Uint8Array(await file.arrayBuffer()));
 }

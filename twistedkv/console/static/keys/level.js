@@ -103,7 +103,7 @@ export function LevelDetail({ name, rights, start }) {
     mayAdd && { label: "Import", icon: "upload", act: () => importFile(name) },
     mayCopy && { label: "Copy to…", icon: "copyTo", act: () => copyKeys(name, false, count) },
     mayRemove && { label: "Rename", icon: "rename", act: () => copyKeys(name, true, count) },
-    mayRemove && { label: "Delete", icon: "trash", act: () => deleteLevel(name, count), isDangerous: true },
+    mayRemove && { label: "Delete", icon: "trash", act: () => deleteLevel(name), isDangerous: true },
   ];
   /** @param {string} prefix @param {number} at */
   const beside = (prefix, at) => html`<${Sides} key=${prefix} prefix=${name} otherPrefix=${prefix}

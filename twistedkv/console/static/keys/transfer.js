@@ -5,8 +5,8 @@ import { confirm, inform, notify } from "../shared/dialogs.js";
 import { saveFile } from "../shared/files.js";
 import { html } from "../shared/html.js";
 import { sizeLabel } from "../shared/labels.js";
-import { Secret } from "../shared/secrets.js";
-import { putIfUnchanged } from "./changing.js";
+import { holdsSecret, Secret } from "../shared/secrets.js";
+import { NotSavedError, putIfUnchanged } from "./changing.js";
 import { Difference } from "./difference.js";
 import { readableText } from "./format.js";
 
@@ -60,13 +60,16 @@ export async function upload({ key, value: old = "", mod_revision: revision }, f
       ${
         before !== null &&
         after !== null &&
-        html`<${Secret} name=${key}><${Difference} before=${before} after=${after} titles=${["Now", "File"]} /><//>`
+        html`<${Secret} name=${key} value=${old} isSecret=${holdsSecret(value)}
+          ><${Difference} before=${before} after=${after} titles=${["Now", "File"]} /><//>`
       }
     </div>`,
     action: "Replace",
     act: async () => {
-      const isSaved = await putIfUnchanged(key, value, revision, `Uploaded ${file.name}.`).catch((failure) => {
-        if (!TOO_LARGE.test(messageOf(failure))) throw failure;
+      const text = `Uploaded ${file.name} to ${keyLabel(key)}.`;
+      const isSaved = await putIfUnchanged(key, value, revision, text).catch((failure) => {
+        const isRefused = failure instanceof NotSavedError && failure.reason === "too-large";
+        if (!isRefused && !TOO_LARGE.test(messageOf(failure))) throw failure;
         throw new Error(`${tooLarge} The server's option --max-request-bytes sets the limit; its default is 1.5 MiB.`);
       });
       if (!isSaved) throw new Error("Not saved: somebody else has changed the key. Cancel, and look at its value.");

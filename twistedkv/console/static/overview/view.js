@@ -71,7 +71,8 @@ function Largest() {
 /** @param {server.LatestChange} latest */
 function lineOf(latest) {
   const { name, revision, change, count, bytes, preview } = latest;
-  const value = change !== "deleted" && html`<${Secret} name=${name}>${toText(preview) ?? sizeLabel(bytes)}<//>`;
+  const value = change !== "deleted" && html`<${Secret} name=${name} value=${preview} bytes=${bytes}
+    >${toText(preview) ?? sizeLabel(bytes)}<//>`;
   const isFolderGone = count > 1 && change === "deleted";
   const address = isFolderGone ? addressBefore(latest) : name ? addressOf(name) : ALL_KEYS;
   const open = (/** @type {MouseEvent} */ click) => isFolderGone && openDeletion(click, latest);

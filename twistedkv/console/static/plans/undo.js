@@ -10,8 +10,17 @@ import { useShortcut } from "../shared/shortcuts.js";
 import { loadStyles } from "../shared/styles.js";
 import { askAbout, JobProgress, StopButton } from "./confirm.js";
 import { apply, dismiss, jobLabel, resumeJobs, useJobs } from "./jobs.js";
-import { ageLabel, changeLabel, changesOf, isUndo, madeLabel, omittedLabel } from "./words.js";
-import { readingLabel, reversalOf, sentence } from "./words.js";
+import {
+  ageLabel,
+  changeLabel,
+  changesOf,
+  isUndo,
+  madeLabel,
+  omittedLabel,
+  readingLabel,
+  reversalOf,
+  sentence,
+} from "./words.js";
 
 loadStyles("plans/style.css");
 
@@ -48,16 +57,23 @@ async function previewLastUndo() {
  * @param {server.Made} made @param {(text: string) => void} report @param {AbortSignal} signal ends the reading
  */
 async function reverse(made, report, signal) {
-  for await (const line of follow("undo", { job: made.job, isPreview: true }, signal)) {
-    if ("isReading" in line) report(readingLabel(line));
-    if ("plan" in line && changesOf(line) > 0 && !line.omitted.length) {
-      dismiss(made);
-      await apply(line);
-      return;
-    }
+  const plan = await planReversal(made, report, signal).catch(() => null); // the preview will show the error
+  if (plan && changesOf(plan) > 0 && !plan.omitted.length) {
+    dismiss(made);
+    await apply(plan);
+  } else {
+    const all = await ask("made-changes", {}, signal); // for its age
+    previewReversal(all.find((each) => each.job === made.job) ?? made);
   }
-  const all = await ask("made-changes", {}, signal); // for its age
-  previewReversal(all.find((each) => each.job === made.job) ?? made);
+}
+
+/** @param {server.Made} made @param {(text: string) => void} report @param {AbortSignal} signal */
+async function planReversal(made, report, signal) {
+  for await (const line of follow("undo", { job: made.job, isPreview: true }, signal)) {
+    if ("plan" in line) return line;
+    if ("isReading" in line) report(readingLabel(line));
+  }
+  return null;
 }
 
 /** The messages about jobs. */
@@ -73,8 +89,9 @@ export function JobNotices() {
 function JobNotice({ job }) {
   const [reading, setReading] = useState("");
   const [request] = useState(() => new AbortController());
-  const take = async () => {
-    if (reading) return;
+  /** @param {MouseEvent} event */
+  const take = async (event) => {
+    if (reading || event.detail > 1) return; // the second click of a double click on Undo would hit Redo
     setReading("Reading the keys…");
     try {
       await reverse(job, setReading, request.signal);
@@ -127,7 +144,7 @@ function MadeChanges({ close }) {
   const states = useJobs().map((each) => each.job + each.state);
   const [all, error] = useAnswer((signal) => ask("made-changes", {}, signal), [states.join()]);
   useLayoutEffect(() => dialog.current?.showModal(), []);
-  const listed = all?.filter((made) => made.done || made.state === "running");
+  const listed = all?.filter((made) => made.done || made.problem || made.state === "running");
   /** @param {server.Made} made */
   const line = (made) => html`<li key=${made.job}>
     <span>
