@@ -3,7 +3,7 @@ import { html } from "../shared/html.js";
 import { sizeLabel } from "../shared/labels.js";
 import { isWhole, shortValue, textOf } from "./rows.js";
 
-const FITS = 96; // characters that a cell has room for
+const FITS = 72; // characters that even a narrow cell has room for
 const CONTEXT = 24; // characters before the difference, if the beginning is left out
 const MAX_WORD = 12; // characters by which a mark grows at each end to cover whole words
 

@@ -52,7 +52,7 @@ export function Table({ prefix, filter, rights }) {
   };
   const nothing = filter
     ? "No key in this folder matches the filter."
-    : "This folder has no keys. Create or import some, or move the slider to find deleted ones.";
+    : "This folder has no keys. Create or import some, or go back in time to find deleted ones.";
   return html`
     ${above}
     ${table && !table.count && emptyState(filter ? "search" : "folder", nothing)}
