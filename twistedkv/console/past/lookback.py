@@ -187,22 +187,45 @@ class Lookback(Generic[S]):
         return End.TIME if self._channel.reactor.seconds() > self._until_s else None
 
     async def _read(self, window: _Window[S]) -> None:
-        first = window.first
+        first, last = window.first, self.oldest - 1
         for keys in self._ranges:
-            key, range_end = keys
-            request = pb.WatchCreateRequest(key=key, range_end=range_end, start_revision=first)
-            request.prev_kv = self._topic.prev_kv
             if self._is_etcd:
-                # No fragments, for which etcd needs quadratic time (api/v3rpc/watch.go, sendFragments). No filter,
-                # with which a watch would not show that it has passed the window.
-                await replay_in_parallel(self._channel, request, self.oldest - 1, partial(window.take, keys))
+                await self._read_from_etcd(keys, first, last, window)
                 continue
+            request = self._watch_for(keys, first)
             request.fragment = True
-            if self._topic.only_deletions:
-                request.filters.append(pb.WatchCreateRequest.NOPUT)
-            async with aclosing(replay(self._channel, request, self.oldest - 1)) as pages:
-                async for events in pages:
-                    await window.take(keys, events)
+            await self._pass_on(replay(self._channel, request, last), keys, window)
+
+    async def _read_from_etcd(self, keys: KeyRange, first: int, last: int, window: _Window[S]) -> None:
+        """Without fragments, for which etcd needs quadratic time (``api/v3rpc/watch.go``, sendFragments)."""
+        if not self._topic.only_deletions:
+            await replay_in_parallel(self._channel, self._watch_for(keys, first), last, partial(window.take, keys))
+            return
+
+        async def take_deletions(events: Sequence[Event]) -> None:
+            deleting = [each.kv.mod_revision for each in events if each.type == Event.DELETE]
+            if deleting:
+                request = self._watch_for(keys, deleting[0])
+                await self._pass_on(replay(self._channel, request, deleting[-1], has_event_at_last=True), keys, window)
+
+        # A watch with a filter does not show that it has passed the window, and previous pairs triple etcd's work. So
+        # plain watches find the deletions, and only those are read again.
+        key, range_end = keys
+        plain = pb.WatchCreateRequest(key=key, range_end=range_end, start_revision=first)
+        await replay_in_parallel(self._channel, plain, last, take_deletions)
+
+    def _watch_for(self, keys: KeyRange, first: int) -> pb.WatchCreateRequest:
+        key, range_end = keys
+        request = pb.WatchCreateRequest(key=key, range_end=range_end, start_revision=first, prev_kv=self._topic.prev_kv)
+        if self._topic.only_deletions:
+            request.filters.append(pb.WatchCreateRequest.NOPUT)
+        return request
+
+    @staticmethod
+    async def _pass_on(pages: AsyncGenerator[Sequence[Event], None], keys: KeyRange, window: _Window[S]) -> None:
+        async with aclosing(pages):
+            async for events in pages:
+                await window.take(keys, events)
 
 
 class _Window(Generic[S]):

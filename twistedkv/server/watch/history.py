@@ -64,14 +64,16 @@ class History:
         change_sets: list[ChangeSet] = []
         changes: list[KeyChange] = []
         start, newest, current, size = pack(first), last, 0, 0
+        wants_puts = any(watch.options.puts for watch in wanted)
         while start <= last_of(last):
             if start > last_of(self._written):
                 yield self._database.flush()
                 self._written = newest
             end = last_of(min(last, self._written))
             page: Page = yield self._database.run(_scan, start, end, self._budget.size)
-            keys = yield from self._wanted_keys(page.rows, wanted)
-            rows = [row for row in page.rows if row.key in keys]
+            rows = page.rows if wants_puts else [row for row in page.rows if row.tombstone]
+            keys = yield from self._wanted_keys(rows, wanted)
+            rows = [row for row in rows if row.key in keys]
             size += sum(CHANGE_BYTES + len(row.key) + len(row.value) for row in page.rows if row.key not in keys)
             replacing = [row for row in rows if keys[row.key] and row.version != 1]
             previous = (yield self._database.run(_previous, replacing)) if replacing else {}

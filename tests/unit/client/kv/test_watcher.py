@@ -259,6 +259,18 @@ class ScriptedWatchTests(MemoryClusterCase):
         self.assertEqual([event.kv.mod_revision for event in self.reader.responses[1].events], [5, 5, 6, 6])
         self.assertFalse(self.reader.responses[1].fragment)
 
+    def test_fragments_one_by_one(self) -> None:
+        """Fragments can be read as they come. A watch that is lost between two fails instead of repeating events."""
+        watcher = Watcher(self.channel(), WatchCreateRequest(key=b"k", fragment=True), joins_fragments=False)
+        reader = Reader(watcher)
+        reading = self.begin(reader.read())
+        self.answer(1, created=True)
+        self.answer(9, 5, fragment=True)
+        self.assertEqual(len(reader.responses), 2)
+        self.calls[-1].fail(RPCError(Code.UNAVAILABLE, "etcdserver: server stopped"))
+        self.cluster.pump()
+        self.failureResultOf(reading, RPCError)
+
     def test_half_a_response_is_asked_for_again(self) -> None:
         """If the connection is lost between two fragments, all of them are fetched again."""
         self.answer(1, created=True)
