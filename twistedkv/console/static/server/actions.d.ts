@@ -55,7 +55,7 @@ declare namespace server {
     "earlier-service-changes": [{ before: string }, Latest<ServiceChange>];
     export: [
       { prefix: string; revision: string; isYaml: boolean; isPreview?: boolean },
-      Progress & { text: string; names: string[] },
+      Progress & { text: string; names: string[]; secret: string },
     ];
     import: [{ name: string; content: string; from: string; to: string; nested: string } & Planning, Line];
     job: [{ job: string }, Made];
@@ -82,7 +82,7 @@ declare namespace server {
   };
 
   // Keys
-  type Entry = { name: string; isLevel?: boolean; lease?: string; piece?: string[] };
+  type Entry = { name: string; isLevel?: boolean; lease?: string; piece?: string[]; isSecret?: boolean };
   type Level = { entries: Entry[]; more: boolean; revision?: string; isRestricted?: boolean };
   type Size = { count: number; bytes: number; isExact: boolean };
   type Progress = { done: number; of: number; isReading?: boolean };
@@ -185,7 +185,7 @@ declare namespace server {
 
   // Leases and locks
   type Lease = { id: string; ttl: number; granted: number; count: number; keys: string[]; queues: string[] };
-  type Contender = { key: string; value: string; lease: string; revision: string; isRegular: boolean };
+  type Contender = { key: string; value: string; bytes: number; lease: string; revision: string; isRegular: boolean };
   type Queue = { name: string; count: number; contenders: Contender[] };
   type Start = { time: number; isEarlier: boolean };
 
