@@ -2,7 +2,7 @@
 import { useEffect, useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 import { messageOf, NO_RESPONSE } from "../server/request.js";
 import { useAnswer } from "../shared/answers.js";
-import { toText } from "../shared/bytes.js";
+import { keyLabel, toText } from "../shared/bytes.js";
 import { confirm } from "../shared/dialogs.js";
 import { html } from "../shared/html.js";
 import { putIfUnchanged } from "./changing.js";
@@ -95,7 +95,7 @@ function Form({ pair, onClose, Field, start }) {
     const value = text === compared ? shown : valueFor(text);
     if (value === stored) return setCompared(text); // for example, only the indentation was edited
     try {
-      if (await putIfUnchanged(pair.key, value, base.mod_revision, "Saved.")) {
+      if (await putIfUnchanged(pair.key, value, base.mod_revision, `Saved ${keyLabel(pair.key)}.`)) {
         close();
       } else {
         setError("Not saved: somebody else has changed the key.");

@@ -4,7 +4,7 @@ import { useFeedProblem } from "../changes/feed.js";
 import { ask, call, follow } from "../server/api.js";
 import { isAborted, messageOf } from "../server/request.js";
 import { useAnswer } from "../shared/answers.js";
-import { toText } from "../shared/bytes.js";
+import { keyLabel, toText } from "../shared/bytes.js";
 import { confirm } from "../shared/dialogs.js";
 import { html, withValue } from "../shared/html.js";
 import { sizeLabel, timeLabel } from "../shared/labels.js";
@@ -77,7 +77,7 @@ export function History({ name, pair, mayChange }) {
         titles=${["Now", `Revision ${revision}`]} />`,
       action: "Put back",
       act: async () => {
-        const text = `Restored the value of revision ${revision}.`;
+        const text = `Restored ${keyLabel(name)} to the value of revision ${revision}.`;
         if (!(await putIfUnchanged(name, value, pair?.mod_revision ?? "0", text))) {
           throw new Error("Not changed: somebody else has changed the key in the meantime.");
         }

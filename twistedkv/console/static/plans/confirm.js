@@ -170,7 +170,7 @@ function PlanDialog({ stream, parameters, title, verb, about, Fields, warn, pref
     if (!isReady) return request.parameters && html`<span class="muted">${reading ?? "Reading the keys…"}</span>`;
     return current && html`<${Counts} plan=${current} />`;
   };
-  const isDangerous = stream === "delete-level" || plan?.kind === "delete" ? !plan || plan.deleted > 0 : false;
+  const isDangerous = plan ? plan.deleted > 0 && plan.deleted === changesOf(plan) : stream === "delete-level";
   return html`<dialog ref=${dialog} class="plan" aria-labelledby="plan-title" onClose=${close}
     aria-describedby=${about ? "plan-about" : undefined}>
     <form onSubmit=${submit}>

@@ -22,8 +22,8 @@ declare namespace server {
     login: [{ user?: string; password?: string }, Empty];
     "login-method": [Empty, { method: LoginMethod }];
     logout: [Empty, Empty];
-    marks: [{ prefix: string }, { revisions: string[]; isComplete: boolean }];
     "made-changes": [Empty, Made[]];
+    marks: [{ prefix: string }, { revisions: string[]; isComplete: boolean }];
     "move-leader": [{ id: string }, null];
     "promote-member": [{ id: string }, null];
     queues: [{ names: string[] }, Queue[]];
