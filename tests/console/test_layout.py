@@ -18,6 +18,8 @@ class FolderPageTests(SharedServerCase):
     def test_first_key(self) -> None:
         """The first key of a folder is near the top, also on a phone."""
         first = self.page.get_by_role("row").filter(has=self.page.get_by_label("Value of config/a"))
+        expect(self.page.locator(".folder-heading")).to_have_css("display", "flex")  # the styles have arrived
+        expect(self.page.locator(".fact").last).to_have_css("white-space", "nowrap")
         for (width, height), limit in ((WIDE, 200), (NARROW, 260)):
             self.page.set_viewport_size({"width": width, "height": height})
             self.assertLessEqual(first.bounding_box()["y"], limit)
