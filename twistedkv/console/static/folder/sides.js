@@ -10,9 +10,10 @@ import { html } from "../shared/html.js";
 import { emptyState, icon } from "../shared/icons.js";
 import { countLabel, numberLabel } from "../shared/labels.js";
 import { looksSecret, Secret } from "../shared/secrets.js";
+import { comparedValue } from "./excerpts.js";
 import { joined, nameLink, shortValue, textOf, useTable } from "./rows.js";
 
-const SHORT = 24; // characters that fit into a cell; longer values can be compared line by line
+const SHORT = 24; // characters; longer values can be compared line by line
 
 /**
  * @param {object} properties
@@ -78,7 +79,9 @@ export function Sides({ prefix, otherPrefix, otherRevision, filter, rights, onRe
     const toggle = () => setTicked(isTicked ? ticked.filter((each) => each.name !== name) : [...ticked, row]);
     /** @param {server.Cell | null} cell @param {string} whole @param {string} title */
     const side = (cell, whole, title) => html`<td data-title=${title}>
-      <${Secret} name=${cell ? whole : ""} value=${cell?.start} bytes=${cell?.bytes}>${shortValue(cell)}<//></td>`;
+      <${Secret} name=${cell ? whole : ""} value=${cell?.start} bytes=${cell?.bytes}>
+        ${differs ? comparedValue(cell, cell === left ? right : left) : shortValue(cell)}
+      <//></td>`;
     return html`<tr key=${name} class=${differs ? "differs" : "equal"}>
       <th scope="row"><div class="cell">
         ${
