@@ -80,7 +80,8 @@ export function useEarlier(stream, latest, wanted) {
 
 /**
  * The progress of a search, or how far it has come. Nothing if it has read the whole history.
- * @param {{searched?: server.Searched, error: string, onRetry: () => void, onFurther: (before: string) => void}} properties
+ * @param {object} properties @param {server.Searched} [properties.searched] @param {string} properties.error
+ * @param {() => void} properties.onRetry @param {(before: string) => void} properties.onFurther
  */
 export function Searched({ searched, error, onRetry, onFurther }) {
   if (error) {
