@@ -23,6 +23,7 @@ class DeletedTests(SharedServerCase):
         entries = self.page.locator(".deletions li")
         expect(entries).to_contain_text(["shop/, 8 keys"])
         expect(self.page.locator(".deletions .searched")).to_contain_text("compacted")
+        expect(entries.locator("p")).to_have_count(0)  # the keys were written after the compaction
         entries.get_by_role("button").click()
         self.confirm("Bring back 8 keys")
         expect(entries).to_contain_text(["already back"])
@@ -51,7 +52,8 @@ class IncompleteTests(BrowserCase):
             route.fulfill(json={"revision": "3", "changes": [], "searched": searched})
 
         page.route("**/service-changes", stop_early)
-        page.get_by_role("link", name="Go back in time").click()
+        page.evaluate("location.hash = '#/keys/services/'")
+        self.open_time_panel().get_by_text("Deleted lately").click()
         expect(page.locator(".deletions li")).to_contain_text(["services/web/a"])
         expect(page.locator(".deletions").get_by_role("button")).to_have_count(0)  # she may only read
         page.get_by_role("link", name="Services", exact=True).click()

@@ -19,7 +19,7 @@ from twistedkv.client.kv.history import KeyRevision
 from twistedkv.client.kv.times import known_times
 from twistedkv.client.transport.channel import Channel
 from twistedkv.console.encoding import base64_of, bytes_of, number_of, preview_of
-from twistedkv.console.past.deletions import Deletion, Grouping, Step, common_prefix, folder_of, is_near, lost_keys
+from twistedkv.console.past.deletions import Deletion, Grouping, Step, common_prefix, folder_of, lost_keys
 from twistedkv.console.past.lookback import GLANCE, SEARCH, Effort, End, KeyRange, Lookback, Topic, slices_of, within
 from twistedkv.console.permissions import readable_ranges
 from twistedkv.console.sessions import Session
@@ -127,7 +127,7 @@ async def find_deletions(session: Session, parameters: Mapping[str, Any]) -> Asy
     def is_cut(deletion: Deletion) -> bool:
         if search.end is End.COMPLETE or (search.end is End.COMPACTED and len(deletion.steps) == 1):
             return False
-        return is_near(search.oldest, search.oldest_s, deletion.first)
+        return deletion.may_begin_before(search.oldest, search.oldest_s)
 
     def has_cut_deletion() -> bool:
         return any(map(is_cut, lines))

@@ -108,6 +108,10 @@ class Deletion:
     def last(self) -> Step:
         return self.steps[-1]
 
+    def may_begin_before(self, revision: int, time_s: float) -> bool:
+        """Whether it may have steps before a revision, which was reached at that time."""
+        return _is_near(revision, time_s, self.first) and all(each.written < revision for each in self.steps)
+
     def prefix(self) -> bytes:
         """The longest prefix of all its keys."""
         return _prefix_of(self.steps)
@@ -136,7 +140,7 @@ class Deletion:
         return True
 
 
-def is_near(earlier: int, earlier_s: float, step: Step) -> bool:
+def _is_near(earlier: int, earlier_s: float, step: Step) -> bool:
     """Whether a step follows a revision so closely that both can belong to one deletion."""
     if earlier_s and step.time_s:
         return step.time_s - earlier_s <= MAX_GAP_S
@@ -170,7 +174,7 @@ class Grouping:
 
     async def _group(self, steps: Sequence[Step]) -> None:
         """Divide steps, oldest first, until no rule divides them any further."""
-        bursts = await self._cut(steps, lambda run, step: is_near(run[-1].revision, run[-1].time_s, step))
+        bursts = await self._cut(steps, lambda run, step: _is_near(run[-1].revision, run[-1].time_s, step))
         for burst in reversed(bursts):
             parts = [burst] if len(burst) == 1 else await self._by_folder(burst) or await self._by_lifetime(burst)
             if len(parts) == 1:

@@ -97,7 +97,7 @@ export function View({ path }) {
 function nothingYet(prefix, isPaused) {
   if (isPaused) return html`<p><strong>The log is paused.</strong><br />Press Continue to see changes again.</p>`;
   const advice = prefix
-    ? `No key that starts with this text is among the last ${EARLIER} revisions. Its folder shows earlier times.`
+    ? "No key that starts with this text is among the few changes in this log. Its folder shows earlier times."
     : html`Leave this view open while you deploy, or change one of the <a href="#/keys">keys</a>.`;
   return html`<p><strong>Changes appear here as they happen.</strong><br />${advice}</p>`;
 }
