@@ -211,7 +211,7 @@ class TimedDeletionTests(DeletionTests):
         self.cluster.replace(ServerMethod(TIMES, self._tell_times))
 
     def _tell_times(self, call: Call) -> None:
-        revisions = TimesRequest.FromString(call.request).revisions
+        revisions = TimesRequest.FromString(call.message).revisions
         seconds = [1000 if each < self.pause_before else 2000 for each in revisions]
         call.reply(TimesResponse(seconds=seconds).SerializeToString())
 
