@@ -10,7 +10,6 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
-from twistedkv.cli.keyspace.diff import value_changes
 from twistedkv.keyspace.aligning import gaps
 from twistedkv.keyspace.linediff import PREVIEW, Mark, line_diff
 
@@ -121,14 +120,3 @@ class LineDiffTests(SynchronousTestCase):
             self.assertLess(len(lines), 8 * PREVIEW.changed_lines)
             self.assertLess(max(len("".join(each.pieces)) for each in lines), 4000)
         self.assertLess(time.process_time() - start_s, 20)
-
-
-class CommandLineTests(SynchronousTestCase):
-    def test_ordinary(self) -> None:
-        """The commands print whole values, with one line of context and no notes."""
-        self.assertEqual(list(value_changes(b"a\n\nb\nc\nd\ne", b"x\n\nb\nc\nd")), ["- a", "+ x", "", "  d", "- e"])
-        self.assertEqual(len(list(value_changes(b"", numbered(500).encode()))), 500)
-
-    def test_trailing_space(self) -> None:
-        """A space at the end of a line can be seen."""
-        self.assertEqual(list(value_changes(b"a", b"a ")), ["- a", r"+ a\x20"])

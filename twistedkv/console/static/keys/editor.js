@@ -129,7 +129,7 @@ function Form({ pair, onClose, Field, start }) {
     ${
       isIndented &&
       html`<p><label>
-        <input type="checkbox" checked=${keepsOneLine} onChange=${() => setKeepsOneLine(!keepsOneLine)} />
+        <input type="checkbox" checked=${keepsOneLine} onChange=${() => setKeepsOneLine(!keepsOneLine)} />${" "}
         Save in one line, with the spacing that the value has now
       </label></p>`
     }
