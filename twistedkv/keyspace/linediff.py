@@ -17,6 +17,7 @@ from typing import Final
 from twistedkv.gocompat.sizes import size_text
 from twistedkv.keyspace.aligning import Gap, common_length, gaps, narrowed
 
+MAX_PREVIEW_LINES: Final = 40  # that differ, of one value
 _MAX_PARTS: Final = 5  # that are marked in a line
 _CONTEXT_CHARACTERS: Final = 30  # beside a marked part of a long line
 _HEX_BYTES: Final = 16
@@ -67,7 +68,7 @@ class Extent:
     counts_unchanged: bool  # whether a note stands for the unchanged lines that are left out
 
 
-PREVIEW: Final = Extent(context_lines=2, changed_lines=40, line_characters=200, counts_unchanged=True)
+PREVIEW: Final = Extent(context_lines=2, changed_lines=MAX_PREVIEW_LINES, line_characters=200, counts_unchanged=True)
 
 
 def line_diff(before: bytes | None, after: bytes | None, extent: Extent = PREVIEW) -> list[Line]:

@@ -25,7 +25,8 @@ from twistedkv.keyspace.linediff import Extent, Line, Mark, line_diff
 
 _FAILED = 2  # exit status, as of diff(1)
 VALUE_WIDTH = 72  # characters beside the key
-_EXTENT = Extent(context_lines=1, changed_lines=10_000, line_characters=1000, counts_unchanged=False)
+MAX_CHANGED_LINES = 10_000  # of one value
+_EXTENT = Extent(context_lines=1, changed_lines=MAX_CHANGED_LINES, line_characters=1000, counts_unchanged=False)
 _SIGNS = {Mark.SAME: "  ", Mark.REMOVED: "- ", Mark.ADDED: "+ ", Mark.NOTE: ""}
 _COLOURS = {Mark.REMOVED: "red", Mark.ADDED: "green"}
 
