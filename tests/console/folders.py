@@ -36,4 +36,4 @@ class FolderCase(SharedServerCase):
 
     def choose_file(self, name, content):
         file = {"name": name, "mimeType": "text/plain", "buffer": content.encode()}
-        self.dialog().get_by_label("File").set_input_files(file)
+        self.dialog().get_by_label("File", exact=True).set_input_files(file)

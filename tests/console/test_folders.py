@@ -190,9 +190,9 @@ class TransferTests(FolderCase):
         path = download.value.path()
         self.assertRaises(ValueError, json.loads, Path(path).read_text())
         self.choose("Import")
-        self.dialog().get_by_label("File").set_input_files(path)
+        self.dialog().get_by_label("File", exact=True).set_input_files(path)
         expect(self.dialog()).to_contain_text("2 unchanged")
-        self.dialog().get_by_label("start with").fill("a/")
+        self.dialog().get_by_label("From the folder").fill("a/")
         self.dialog().get_by_label("Into").fill("b/")
         expect(self.planned).to_have_text(["b/1", "b/2"])
         self.assertEqual(self.data(), pairs)
@@ -219,7 +219,7 @@ class TransferTests(FolderCase):
         for name, content, keys in (
             (".env", "\ufeffHOST=db\r\n", ["a/HOST"]),
             ("settings.json", '{"db": {"port": 1}}', ["a/db/port"]),
-            ("app.toml", '[cache]\nsize = 1\n', ["a/cache/size"]),
+            ("app.toml", "[cache]\nsize = 1\n", ["a/cache/size"]),
             ("app.ini", "[mail]\nhost = mx\n", ["a/mail/host"]),
             ("broken.json", '[{"key": "x", "value": "1"}, {', []),
         ):

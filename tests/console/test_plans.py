@@ -49,6 +49,8 @@ class PreviewTests(FolderCase):
         self.finish("Copy 1 key", name="i/")
         expect(self.notice).to_contain_text("from f/ to i/")
         self.assertEqual(self.data(), {"f/a": "1", "i/a": "1"})
+        self.undo()
+        expect(self.notice).to_contain_text("from f/ to i/")
 
     def test_leases(self):
         """Keys of live leases are named and left alone, unless the user includes them. The same goes for ended ones."""
@@ -92,12 +94,16 @@ class PreviewTests(FolderCase):
             self.assertTrue(box.evaluate("(each) => each.scrollWidth <= each.clientWidth"))
 
     def test_copy_of_a_secret(self):
-        """A secret stays hidden when it is copied to a harmless name."""
-        self.open_folder("secrets/", {"secrets/a": "hunter2"})
+        """A secret stays hidden when it is copied to a harmless name. A long value that is new is folded."""
+        self.open_folder("secrets/", {"secrets/a": "hunter2" + "\nline" * 7})
         self.choose("Copy to")
         self.dialog(name="plain/")
         expect(self.planned).to_have_text(["plain/a"])
         expect(self.dialog()).not_to_contain_text("hunter2")
+        self.press("Show the value of plain/a")
+        expect(self.dialog().get_by_role("insertion")).to_have_count(3)
+        self.press("Show more")
+        expect(self.dialog().get_by_role("insertion")).to_have_count(8)
 
     def test_chosen_key_that_the_filter_hides(self):
         """A tick counts while its row is hidden, and a button says so if it would delete the key."""

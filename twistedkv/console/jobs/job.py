@@ -43,11 +43,14 @@ class Subject:
     Attributes:
         undone: 0 for the change itself, 1 for its undo, 2 for the redo, and so on.
         undoes: the ID of the job that it takes back.
+        source, target: the old and the new name, if a key or a folder is renamed, or copied to a new name.
     """
 
     kind: Kind
     undone: int = 0
     undoes: str = ""
+    source: bytes = b""
+    target: bytes = b""
 
 
 class State(StrEnum):

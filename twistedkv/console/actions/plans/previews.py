@@ -40,7 +40,8 @@ async def describe_plan(session: Session, subject: Subject, plan: Plan) -> dict[
 
 def describe_subject(subject: Subject, place: bytes) -> dict[str, object]:
     """What the page needs to name a plan or a job."""
-    return {"kind": subject.kind.value, "undone": subject.undone, "place": base64_of(place)}
+    names = {"place": base64_of(place), "from": base64_of(subject.source), "to": base64_of(subject.target)}
+    return {"kind": subject.kind.value, "undone": subject.undone, **names}
 
 
 def describe_omitted(omitted: Mapping[Reason, Omitted]) -> list[object]:

@@ -7,6 +7,7 @@ applies the plan at once, and yields the states of the job.
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Mapping
+from dataclasses import replace
 from typing import Any
 
 from twistedkv.console.actions.folders import is_shown
@@ -68,7 +69,7 @@ def copy_keys(session: Session, parameters: Mapping[str, Any]) -> Lines:
     moves = parameter_of(parameters, "moves", bool, default=False)
     if not target:
         raise RPCError(Code.INVALID_ARGUMENT, "the new name is empty")
-    subject = Subject(Kind.RENAME if moves else Kind.COPY)
+    subject = Subject(Kind.RENAME if moves else Kind.COPY, source=source, target=target)
     return planning.lines(subject, lambda each: kinds.plan_copy(each, source, target, choice, moves=moves))
 
 
@@ -94,7 +95,7 @@ def undo_job(session: Session, parameters: Mapping[str, Any]) -> Lines:
     planning = Planning(session, parameters)
     job = session.jobs.find(parameter_of(parameters, "job", str))
     receipt = session.jobs.receipt_of(job)
-    subject = Subject(job.subject.kind, undone=job.subject.undone + 1, undoes=job.id)
+    subject = replace(job.subject, undone=job.subject.undone + 1, undoes=job.id)
     past = Past(receipt.revision, next(iter(receipt.written), job.place))
     return planning.lines(subject, lambda each: kinds.plan_undo(each, receipt), past)
 

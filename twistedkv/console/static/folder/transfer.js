@@ -70,7 +70,7 @@ export function importFile(prefix) {
   return askAbout({
     stream: "import",
     parameters: null,
-    title: `Import keys${prefix ? ` into ${keyLabel(prefix)}` : ""}`,
+    title: "Import keys",
     about: "Reads JSON, YAML, TOML, INI and .env files, and the exports of twistedkv, etcd and Consul.",
     Fields: (properties) => html`<${ImportFields} prefix=${prefix} ...${properties} />`,
   });
@@ -102,8 +102,8 @@ function ImportFields({ prefix, problem, onChange }) {
       <label>Into the folder
         <input value=${to} placeholder="none" spellcheck=${false} onInput=${withValue(setTo)} />
       </label>
-      <label>Only keys that start with (which is removed)
-        <input value=${from} placeholder="all keys" spellcheck=${false} onInput=${withValue(setFrom)} />
+      <label>From the folder in the file
+        <input value=${from} placeholder="the whole file" spellcheck=${false} onInput=${withValue(setFrom)} />
       </label>
     </div>
     ${

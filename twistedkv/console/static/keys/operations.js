@@ -1,6 +1,5 @@
 // Creates, copies, renames and deletes keys and levels, after saying what will happen.
 import { askAbout } from "../plans/confirm.js";
-import { doneLabel } from "../plans/words.js";
 import { call } from "../server/api.js";
 import { addressOf, fromText, keyLabel, typedKey } from "../shared/bytes.js";
 import { confirm } from "../shared/dialogs.js";
@@ -65,8 +64,6 @@ export async function copyKeys(name, moves, count = 0) {
     about: "Existing keys are not replaced.",
     Fields,
     hidesValues: looksSecret(name),
-    describe: (done) =>
-      `${moves ? "Renamed" : "Copied"} ${isLevel ? `${doneLabel(done)} from ` : ""}${label} to ${keyLabel(target)}.`,
   });
   if (made?.state === "done" && location.hash === address) go(target);
 }

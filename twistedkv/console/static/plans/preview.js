@@ -1,4 +1,5 @@
 // Shows a plan: what it changes, and what it leaves out.
+import { useState } from "preact/hooks";
 import { keyLabel } from "../shared/bytes.js";
 import { html } from "../shared/html.js";
 import { icon } from "../shared/icons.js";
@@ -6,6 +7,7 @@ import { countLabel, numberLabel } from "../shared/labels.js";
 import { Secret } from "../shared/secrets.js";
 import { changesOf, omittedLabel } from "./words.js";
 
+const FOLDED_LINES = 3; // of a value that is created or deleted, so that it does not push the other keys out of sight
 const ACTIONS = {
   created: { colour: "good", label: "create" },
   changed: { colour: "warning", label: "change" },
@@ -87,18 +89,22 @@ export function Changes({ plan, hidesValues }) {
   if (!changes.length) return null;
   const hidden = changesOf(plan) - changes.length;
   const remarks = [
-    hidden > 0 && `The list has the first ${countLabel(changes.length, "change")}; ${numberLabel(hidden)} more follow.`,
+    hidden > 0 &&
+      `The list has the first ${countLabel(changes.length, "change")}; ${numberLabel(hidden)} more are not shown.`,
     transactions > 1 && `This takes ${numberLabel(transactions)} transactions, so others can see a part of the change.`,
   ].filter(Boolean);
   return html`
+    ${remarks.length > 0 && html`<p class="muted remarks">${remarks.join(" ")}</p>`}
     <ul class="planned" tabindex="0" aria-label="Changes">${changes.map(
       (change) => html`<${Change} key=${change.name} ...${change} isSecret=${change.isSecret || hidesValues} />`,
-    )}</ul>
-    ${remarks.length > 0 && html`<p class="muted remarks">${remarks.join(" ")}</p>`}`;
+    )}</ul>`;
 }
 
 /** @param {server.PlannedChange} change */
 function Change({ name, action, lines, isSecret, lease, warning }) {
+  const [isOpen, setOpen] = useState(false);
+  const mayFold = action !== "changed" && lines.length > FOLDED_LINES + 1;
+  const shown = mayFold && !isOpen ? lines.slice(0, FOLDED_LINES) : lines;
   return html`<li>
     <div class="planned-key">
       <h3>${keyLabel(name)}</h3>
@@ -106,7 +112,14 @@ function Change({ name, action, lines, isSecret, lease, warning }) {
       ${lease && html`<span class="badge">${icon("clock")} ${LEASES[lease]}</span>`}
       <span class="badge ${ACTIONS[action].colour}">${ACTIONS[action].label}</span>
     </div>
-    <${Secret} name=${name} isSecret=${isSecret}><div class="diff" tabindex="-1">${lines.map(diffLine)}</div><//>
+    <${Secret} name=${name} isSecret=${isSecret}>
+      <div class="diff" tabindex="-1">${shown.map(diffLine)}</div>
+      ${
+        mayFold &&
+        html`<button type="button" class="quiet unfold" aria-expanded=${isOpen} onClick=${() => setOpen(!isOpen)}>
+          ${isOpen ? "Show less" : "Show more"}</button>`
+      }
+    <//>
   </li>`;
 }
 

@@ -57,12 +57,13 @@ export const reversalOf = (made) => (isUndo(made) ? REDO : UNDO).verb;
 /** The number of keys that a job has changed, such as "302 keys". @param {server.Made} made */
 export const doneLabel = (made) => countLabel(keysOf(made, made.done), "key");
 
-/** Such as "prod/db" or "302 keys in prod/". @param {server.Made} made */
+/** Such as "prod/db", "302 keys in prod/" or "302 keys from test/ to prod/". @param {server.Made} made */
 function keysLabel(made) {
-  const place = keyLabel(made.place);
-  if (made.of === 1) return place;
+  const [place, from, to] = [made.place, made.from ?? "", made.to ?? ""].map(keyLabel);
   const all = countLabel(keysOf(made, made.of), "key");
   const keys = made.done < made.of ? `${numberLabel(keysOf(made, made.done))} of ${all}` : all;
+  if (to) return `${keys} from ${from} to ${to}`;
+  if (made.of === 1) return place;
   return place ? `${keys} in ${place}` : keys;
 }
 

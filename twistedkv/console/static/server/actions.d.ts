@@ -116,7 +116,7 @@ declare namespace server {
   type Omitted = { reason: Reason; count: number; names: string[] };
   type Kind = "revert" | "copy" | "rename" | "delete" | "import" | "save" | "bring-back";
   /** `undone` is 0 for a change, 1 for its undo, 2 for the redo, and so on. `place` is the only key, or a folder. */
-  type Subject = { kind: Kind; undone: number; place: string };
+  type Subject = { kind: Kind; undone: number; place: string; from?: string; to?: string };
   type Plan = Subject & {
     plan: string;
     changes: PlannedChange[];
