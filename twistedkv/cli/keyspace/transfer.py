@@ -17,14 +17,7 @@ from twistedkv.cli.arguments import revision_option
 from twistedkv.cli.command import Command
 from twistedkv.cli.failures import CommandError, Status
 from twistedkv.cli.files import STREAM, open_output, seekable_input
-from twistedkv.cli.keyspace.review import (
-    Flags,
-    Review,
-    Wording,
-    live_leases_option,
-    show_all_option,
-    show_secrets_option,
-)
+from twistedkv.cli.keyspace.review import Flags, Review, Wording, live_leases_option, show_all_option, show_secrets_option
 from twistedkv.cli.keyspace.revisions import parse_past_time, resolve_point
 from twistedkv.cli.keyspace.scan import Scan
 from twistedkv.cli.session import run_connected
