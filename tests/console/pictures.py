@@ -24,7 +24,7 @@ from twistedkv.pb.auth_pb2 import Permission
 
 ROOT: Final = Path(__file__).resolve().parents[2]
 SETTLE_MS: Final = 1000  # for sizes, times and other details that arrive after the text that a view waits for
-PLOTTED_S: Final = 120  # the width of the cluster's plots
+PLOTTED_S: Final = 120  # of load, so that the cluster's plots have something to show
 PROGRAMS: Final = ("auth", "billing", "checkout", "gateway", "mailer", "search")
 DATABASE: Final = "/config/production/billing/database"
 FEATURES: Final = {
