@@ -13,7 +13,7 @@ from twistedkv.pb import rpc_pb2 as pb
 
 class PreviewTests(FolderCase):
     def test_keys_that_came_after_the_preview(self):
-        """A deletion stops if there are more keys than it showed. The next preview has them, and asks for the prefix."""
+        """A deletion stops if there are more keys than it showed. The next preview asks for the prefix."""
         self.open_folder("f/", {"f/a": "1", "f/z": "1"})
         self.choose("Delete")
         expect(self.planned).to_have_text(["f/a", "f/z"])

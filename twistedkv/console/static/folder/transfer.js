@@ -85,7 +85,8 @@ function ImportFields({ prefix, problem, onChange }) {
   const [nested, setNested] = useState(""); // empty until the file needs a choice
   const file = read && read.chosen === chosen ? { name: read.chosen.name, content: read.content } : null;
   useLayoutEffect(() => {
-    const target = to && !from && !to.endsWith("/") ? `${to}/` : to; // but any beginning may replace another one
+    const isFolder = !from || from.endsWith("/"); // otherwise one beginning of a name replaces another
+    const target = to && isFolder && !to.endsWith("/") ? `${to}/` : to;
     onChange(file && { ...file, from: typedKey(from), to: typedKey(target), nested });
   }, [chosen, read, from, to, nested]);
   useLayoutEffect(() => {
