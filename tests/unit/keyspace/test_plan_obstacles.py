@@ -26,7 +26,7 @@ from twistedkv.protocols.rpc import Call, Handler
 from twistedkv.state.auth.caller import Caller
 
 
-def may(kind: Permission.Type.ValueType, prefix: bytes) -> Permission:
+def may(kind: Permission.Type, prefix: bytes) -> Permission:
     return Permission(permType=kind, key=prefix, range_end=prefix_end(prefix))
 
 
