@@ -12,8 +12,9 @@ from twistedkv.pb import rpc_pb2 as pb
 
 ITEM_BYTES: Final = 50  # that Python needs for a byte string in a list, besides its content
 SPILL_BYTES: Final = 4 << 20
-# Watchers get a transaction in one message, and most gRPC libraries accept 4 MiB. Other writes wait for it, too.
-MAX_RUN_BYTES: Final = 4_000_000
+# Watchers get a transaction in one message, and most gRPC libraries accept 4 MiB. The limit is lower, because other
+# writes wait while the server deletes the keys and builds that message: see `make bench-plans`.
+MAX_RUN_BYTES: Final = 1 << 20
 _EVENT_BYTES: Final = 14  # of a deletion in that message, besides the key
 
 
