@@ -45,7 +45,9 @@ COMMANDS: Final = {
     "diff": LazyCommand("keyspace.diff:diff", "Compare prefixes, times, revisions or clusters.", _BROWSE),
     "revert": LazyCommand("keyspace.revert:revert", "Restore the values of a past time or revision.", _BROWSE),
     "export": LazyCommand("keyspace.transfer:export", "Export keys to a JSON or YAML file.", _BROWSE),
-    "import": LazyCommand("keyspace.transfer:import_", "Import keys from a JSON, YAML, TOML, INI or .env file.", _BROWSE),
+    "import": LazyCommand(
+        "keyspace.transfer:import_", "Import keys from a JSON, YAML, TOML, INI or .env file.", _BROWSE
+    ),
     "member": LazyCommand("admin.members:member", "Add, remove and update members.", _CLUSTER),
     "endpoint": LazyCommand(
         "admin.endpoints:endpoint", "Show the health, status or data hash of each server.", _CLUSTER

@@ -47,7 +47,9 @@ class KeySpaceScenarios:
         self.put_all({"/config/theme": "light"})
         self.tkv("del", "plain")
         said = self.run_command("import", "all.yaml", status=1).stdout
-        self.assertIn("~ /config/theme\n    - light\n    + dark\n+ plain  text\n7 keys: 1 new, 1 changed, 5 unchanged.", said)
+        self.assertIn(
+            "~ /config/theme\n    - light\n    + dark\n+ plain  text\n7 keys: 1 new, 1 changed, 5 unchanged.", said
+        )
         self.assertIn("Nothing was changed", said)
         self.tkv("import", "--yes", stdin=everything)
         self.assertEqual(self.tkv("export"), everything)

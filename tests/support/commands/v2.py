@@ -78,6 +78,7 @@ class V2Scenarios:
             remaining_s = self.tkv_json("lease", "timetolive", f"{pairs[path]:x}")["ttl"]
             self.assertTrue(ttl_s - 60 < remaining_s <= ttl_s + 2, remaining_s)
         self.assertIn("3 keys: 0 new, 0 changed, 3 unchanged", self.tkv("v2", "export"))
+        self.assertIn("gets a new lease", self.tkv("v2", "export", "--prefix=/other", "--dry-run"))
         self.tkv("v2", "delete", "--yes")
         self.tkv("v2", "import", "--yes")
         for path, ttl_s in (("/key", 500), ("/directory/later", 300)):

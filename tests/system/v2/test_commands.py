@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import os
 import pty
+import select
 import signal
 import subprocess
 import sys
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 
 from tests.support.clients.twistedkvctl import CommandCase
@@ -50,20 +52,28 @@ class V2Tests(V2Scenarios, CommandCase):
         return said
 
     def answer_after(self, meanwhile: Callable[[], object], *arguments: str) -> str:
-        """Run a command on a terminal, and agree after something has happened. Returns its errors."""
+        """Run a command on a terminal, and agree after something has happened. Returns what it prints."""
         ours, theirs = pty.openpty()
         self.addCleanup(os.close, ours)
         command = [sys.executable, "-m", "twistedkv.cli", "v2", *arguments]
-        process = subprocess.Popen(command, env=self.environment(), stdin=theirs, stdout=theirs, stderr=subprocess.PIPE)
+        process = subprocess.Popen(command, env=self.environment(), stdin=theirs, stdout=theirs, stderr=theirs)
         self.addCleanup(process.wait)
         self.addCleanup(process.kill)
         os.close(theirs)
+
+        def read() -> bytes:
+            self.assertTrue(select.select([ours], [], [], 60)[0], "the command prints nothing")
+            return os.read(ours, 4096)
+
         shown = b""
         while b"[y/N]" not in shown:
-            shown += os.read(ours, 4096)
+            shown += read()
         meanwhile()
         os.write(ours, b"y\n")
-        return process.communicate(timeout=120)[1].decode()
+        with suppress(OSError):  # the end of the other side
+            while data := read():
+                shown += data
+        return shown.decode()
 
     def test_somebody_writes_during_the_question(self) -> None:
         """No command overwrites or deletes what was written after its preview."""
@@ -76,7 +86,7 @@ class V2Tests(V2Scenarios, CommandCase):
         self.assertEqual(self.v3_keys(), {"/a/key": "theirs"})
         self.assertIn("somebody else", self.answer_after(partial(self.set, "/a/new"), "delete", "/a"))
         self.assertIsNotNone(self.node("/a/new"))
-        self.assertEqual(self.answer_after(lambda: None, "delete", "/a"), "")
+        self.assertIn("Deleted 2 keys", self.answer_after(lambda: None, "delete", "/a"))
         self.assertIsNone(self.node("/a"))
 
     def test_without_the_v2_api(self) -> None:

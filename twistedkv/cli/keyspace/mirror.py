@@ -31,7 +31,9 @@ from twistedkv.waiting.periodic import PeriodicCall
 
 _REPORT_INTERVAL_S: Final = 30.0
 _PAUSE_S: Final = 1.0  # between attempts to reach the destination
-_NO_LEASES: Final = "Warning: keys such as {key} are copied without their lease. If the mirror stops, they never expire."
+_NO_LEASES: Final = (
+    "Warning: keys such as {key} are copied without their lease. If the mirror stops, they never expire."
+)
 
 
 @click.command("make-mirror", cls=Command, example="make-mirror --prefix config/ https://10.1.0.1:2379")

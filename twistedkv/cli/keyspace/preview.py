@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Iterator
 from typing import Final
 
@@ -28,14 +29,15 @@ def change_lines(change: Change, *, hides_secrets: bool) -> Iterator[str]:
 
 
 def _lease_note(change: Change) -> str:
-    if change.before is not None and change.before.lease:
-        if change.after is None:
-            return "has a live lease; its program may lose a lock or a registration"
-        return "keeps its lease"
+    has_lease = change.before is not None and bool(change.before.lease)
+    if change.after is None:
+        return "has a live lease; its program may lose a lock or a registration" if has_lease else ""
     if change.loses_lease:
         return "had a lease, but will never expire"
-    if change.after is not None and change.after.lease:
-        return "gets a lease, and expires with it"
+    if change.end_s:
+        return f"gets a new lease, and expires in {max(change.end_s - time.monotonic(), 1):,.0f} s"
+    if change.after.lease:
+        return "keeps its lease" if has_lease else "gets a lease, and expires with it"
     return ""
 
 

@@ -19,7 +19,7 @@ from twistedkv.cli.terminal import key_count, printable, progress, prompting
 from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import KVError
 from twistedkv.keyspace.comparing import REPEATABLE_TXN
-from twistedkv.keyspace.plans.applying import Application, StoppedError
+from twistedkv.keyspace.plans.applying import Application, StoppedError, UncertainError
 from twistedkv.keyspace.plans.plan import Action, Change, Plan, Reason
 from twistedkv.keyspace.plans.planner import Leases, Planner
 from twistedkv.pb import rpc_pb2 as pb
@@ -40,9 +40,7 @@ _SKIPPED: Final = {
     Reason.TOO_LARGE: "Skipped {keys} whose values are too large for the server.",
 }
 
-live_leases_option = click.option(
-    "--live-leases", is_flag=True, help="Also change keys that have a live lease. They keep their lease."
-)
+live_leases_option = click.option("--live-leases", is_flag=True, help="Also change keys that have a live lease.")
 show_all_option = click.option("--show-all", is_flag=True, help="Show all changes, not only the first 100.")
 show_secrets_option = click.option("--show-secrets", is_flag=True, help="Show values that look like secrets.")
 
@@ -109,6 +107,7 @@ class Review:
     flags: Flags
     report_others: Callable[[], bool] = lambda: False
     _lines: list[str] = field(default_factory=list, init=False)  # of all changes, for --show-all
+    _replaces_leases: bool = field(default=False, init=False)  # which `revert` would not restore
 
     async def run(self, channel: Channel, make_plan: Callable[[Planner], Awaitable[Plan]]) -> Status:
         """Make a plan, and carry it out if the user agrees. Returns the exit status."""
@@ -126,6 +125,8 @@ class Review:
 
     def note(self, change: Change) -> None:
         """Must get each change of the plan."""
+        if change.end_s is not None and change.before is not None and (change.end_s or change.before.lease):
+            self._replaces_leases = True
         if self.flags.show_all and self.flags.has_preview:
             self._lines += self._change_lines(change)
 
@@ -160,22 +161,26 @@ class Review:
                 yield lambda: report(done(), plan.count)
         except StoppedError as error:
             raise CommandError(error.text, hint=AGAIN) from None
+        except UncertainError:
+            raise  # says how far the plan has got
         except (Exception, KeyboardInterrupt):
             if plan.count:  # also if none is done: the server may have applied a request that it has not answered
                 click.echo(f"Stopped after {key_count(done())}. Run the command again to continue.", err=True)
             raise
 
     async def _apply(self, channel: Channel, plan: Plan) -> None:
-        way_back = await _way_back(channel, plan, self.flags.live_leases)
-        application = Application(channel, plan)
+        can_revert = bool(plan.count) and not self._replaces_leases and await _can_revert(channel, plan)
+        application = Application(channel, plan, keeps_receipt=False)
         try:
             with self.applying(plan, lambda: application.done) as report:
                 async for _ in application.transactions():
                     report()
             click.echo(self.wording.applied(plan, application.receipt.last_revision))
         finally:
-            if application.done and way_back:
-                click.echo(f"To take this back: {way_back}", err=True)
+            if application.done and can_revert:
+                has_leases = self.flags.live_leases or bool(plan.ends_s)
+                command = _revert_command(plan, application.receipt.revision, has_leases)
+                click.echo(f"To take this back: {command}", err=True)
 
     async def _show(self, plan: Plan) -> None:
         if self.flags.show_all:
@@ -213,28 +218,34 @@ class Review:
         return Status.ERROR if is_error else Status.OK
 
 
-async def _way_back(channel: Channel, plan: Plan, has_live_leases: bool) -> str:
-    """The command that reverts a plan; "" if the keys' name cannot be typed, or the user may not read their folder."""
-    place = printable(plan.place)
-    if not plan.count or place.encode() != plan.place:
-        return ""
+async def _can_revert(channel: Channel, plan: Plan) -> bool:
+    """Whether the user can type the name of the key, or of the folder with all keys, and may read it."""
+    if printable(plan.place).encode() != plan.place:
+        return False
+    if plan.count > 1:
+        start, end = prefix_range(plan.place)
+        read = pb.RequestOp(request_range=pb.RangeRequest(key=start, range_end=end, count_only=True))
+        try:  # the server also checks the permission for the branch that it does not run
+            await channel.unary(REPEATABLE_TXN, pb.TxnRequest(failure=[read]))
+        except KVError:
+            return False
+    return True
+
+
+def _revert_command(plan: Plan, revision: int, has_leases: bool) -> str:
+    """The command that takes a plan back. It has no --yes, because it also reverts later changes in the folder."""
+    place = plan.place.decode()
     chosen = settings()
     words = ["tkv"]
     if "profile" in chosen.given:  # without them, the command would revert the keys of another cluster
         words.append(f"--profile={chosen.profile}")
     if "endpoints" in chosen.given:
         words.append(f"--endpoints={','.join(chosen.endpoints)}")
-    words += ["revert", f"--to={plan.revision}"]
-    if has_live_leases:
+    words += ["revert", f"--to={revision}"]
+    if has_leases:
         words.append("--live-leases")
     if plan.count > 1:
         words.append("--prefix")
-        start, end = prefix_range(plan.place)
-        try:  # the server checks the permission for the branch that it does not run, too
-            read = pb.RequestOp(request_range=pb.RangeRequest(key=start, range_end=end, count_only=True))
-            await channel.unary(REPEATABLE_TXN, pb.TxnRequest(failure=[read]))
-        except KVError:
-            return ""
     if place.startswith("-"):
         words.append("--")
     return shlex.join([*words, place])

@@ -17,7 +17,14 @@ from twistedkv.cli.arguments import revision_option
 from twistedkv.cli.command import Command
 from twistedkv.cli.failures import CommandError, Status
 from twistedkv.cli.files import STREAM, open_output, seekable_input
-from twistedkv.cli.keyspace.review import Flags, Review, Wording, live_leases_option, show_all_option, show_secrets_option
+from twistedkv.cli.keyspace.review import (
+    Flags,
+    Review,
+    Wording,
+    live_leases_option,
+    show_all_option,
+    show_secrets_option,
+)
 from twistedkv.cli.keyspace.revisions import parse_past_time, resolve_point
 from twistedkv.cli.keyspace.scan import Scan
 from twistedkv.cli.session import run_connected
@@ -136,7 +143,7 @@ def import_(file: str, old: str, new: str | None, nested: str | None, **chosen: 
       tkv import .env --to=/shop/
       tkv --profile=old export | tkv --profile=new import --yes
     """
-    source = Source(file, os.fsencode(old), os.fsencode(old if new is None else new), None, nested)
+    source = Source(file, os.fsencode(old), os.fsencode(old if new is None else new), nested)
     review = Review(Wording(verb="import"), Flags(can_ask=file != STREAM, **chosen))
 
     async def work(channel: Channel) -> Status:

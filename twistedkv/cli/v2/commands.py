@@ -16,7 +16,15 @@ from twistedkv.admin.servers import get_cluster_status
 from twistedkv.cli.command import Group, settings
 from twistedkv.cli.connections.target import Target
 from twistedkv.cli.failures import CommandError, Status
-from twistedkv.cli.keyspace.review import AGAIN, Flags, Review, Wording, live_leases_option, show_all_option, show_secrets_option
+from twistedkv.cli.keyspace.review import (
+    AGAIN,
+    Flags,
+    Review,
+    Wording,
+    live_leases_option,
+    show_all_option,
+    show_secrets_option,
+)
 from twistedkv.cli.session import connected
 from twistedkv.cli.terminal import key_count, prompting
 from twistedkv.cli.v2.client import V2Client, current_endpoint, is_text, v2_client

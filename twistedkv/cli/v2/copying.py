@@ -29,7 +29,9 @@ from twistedkv.cli.v2.client import (
 from twistedkv.client import methods
 from twistedkv.client.transport.channel import Channel
 from twistedkv.keyspace.plans.applying import StoppedError
-from twistedkv.keyspace.plans.plan import Change, Plan, Reason
+from twistedkv.keyspace.plans.kinds import plan_import
+from twistedkv.keyspace.plans.plan import Change, Expiring, Plan, Reason
+from twistedkv.keyspace.plans.planner import Planner
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.kv_pb2 import KeyValue
 
@@ -63,40 +65,23 @@ class SkippedKeys:
         return any(reason != _EMPTY for reason in self._counts)
 
 
-class Exporter:
-    """Writes the v2 key ``top`` and all keys below it to the v3 API. Their names there are ``prefix`` and the path."""
+async def plan_export(keys: AsyncIterator[V2Key], prefix: bytes, skipped: SkippedKeys, planner: Planner) -> Plan:
+    """Write v2 keys to the v3 API. Their names there are ``prefix`` and the path."""
 
-    def __init__(self, channel: Channel, client: V2Client, top: str, prefix: bytes) -> None:
-        self.skipped = SkippedKeys()
-        self._writer = KeyWriter(channel)
-        self._client = client
-        self._top = top
-        self._prefix = prefix
-        self._total = 0  # the number of keys, once they have been compared
+    async def batches() -> AsyncIterator[Sequence[Expiring]]:
+        read = 0
+        async for found in keys:
+            if not is_text(found.path + (found.value or "")):
+                reason = _NOT_UTF8 if found.value is not None else "directory that is not UTF-8, with all its keys"
+                skipped.add(reason, found.shown_path)
+            elif found.value is None:
+                skipped.add(_EMPTY, found.shown_path)
+            else:
+                yield [Expiring(prefix + found.path.encode(), found.value.encode(), found.end_s)]
+            read += 1
+            planner.report(read, 0)
 
-    async def copy(self, counts: CopyCounts, is_dry: bool) -> None:
-        """Compare all keys, and write those that differ unless ``is_dry``."""
-        self.skipped.clear()
-        items: list[Item] = []
-        with progress("Comparing" if is_dry else "Exporting", "keys") as report:
-            async for found in self._client.keys(self._top):
-                if not is_text(found.path + (found.value or "")):
-                    reason = _NOT_UTF8 if found.value is not None else "directory that is not UTF-8, with all its keys"
-                    self.skipped.add(reason, found.shown_path)
-                elif found.value is None:
-                    self.skipped.add(_EMPTY, found.shown_path)
-                else:
-                    items.append(Item(self._prefix + found.path.encode(), found.value.encode(), found.end_s))
-                if len(items) == _PAGE_KEYS:
-                    await self._write(items, counts, is_dry)
-                    items.clear()
-                    report(counts.total, self._total)
-            await self._write(items, counts, is_dry)
-        self._total = counts.total
-
-    async def _write(self, items: Sequence[Item], counts: CopyCounts, is_dry: bool) -> None:
-        for batch in batches_of(items):
-            await write_items(self._writer, batch, counts, is_dry)
+    return await plan_import(planner, batches())
 
 
 class Importer:

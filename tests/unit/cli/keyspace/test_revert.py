@@ -55,7 +55,7 @@ class RevertTests(ChangeCase):
         self.put("b", "2")
         user = Terminal(b"y\n", meanwhile=lambda: self.put("b", "3"))
         error = self.refusal("revert", "--prefix", "", f"--to={past}", stdin=user)
-        self.assertIn("somebody else has changed one of the keys", str(error))
+        self.assertIn("somebody else has changed b", str(error))
         self.assertEqual(self.data(), {"a": ("2", 0), "b": ("3", 0)})
 
     def test_question(self) -> None:
@@ -106,7 +106,7 @@ class RevertTests(ChangeCase):
         self.delete("k")
         user = Terminal(b"y\n", meanwhile=lambda: self.revoke(7))
         error = self.refusal("revert", "--prefix", "", f"--to={past}", "--live-leases", stdin=user)
-        self.assertIn("a lease has ended", str(error))
+        self.assertIn("the lease of k has ended", str(error))
         self.assertEqual(self.data(), {"a": ("2", 0)})
 
     def test_after_a_compaction(self) -> None:
