@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import sys
+
 from tests.support.servers.processes import ServerProcess, TwistedkvProcess
 from twistedkv.pb.rpc_pb2 import CompactionRequest
 
@@ -126,6 +128,15 @@ class KeySpaceScenarios:
         self.path("editor").chmod(0o700)
         done = self.run_command("edit", *arguments, status=status, EDITOR=str(self.path("editor")), VISUAL="")
         return done.stdout + done.stderr
+
+    def test_lease_ends_while_editing(self) -> None:
+        """edit does not bring back an expired key as a permanent one, and says why."""
+        (self.server,) = self.start(self.kind, plaintext=True)
+        lease = self.tkv("lease", "grant", "600").split()[1]
+        self.tkv("put", "a", "1", f"--lease={lease}")
+        revoke = f"{sys.executable} -m twistedkv.cli lease revoke {lease}"
+        self.assertIn("never expire", self.edit(f"echo 2 > $1; {revoke}", "a", status=1))
+        self.assertEqual(self.tkv("get", "a"), "")
 
     def test_editing(self) -> None:
         """edit saves the value only if it was changed, and without the newline that editors add."""

@@ -136,7 +136,7 @@ class V2Scenarios:
 
         self.put_all({"/a//b": "x", "/a/../b": "x", "/a/": "x", "plain": "x", "/bytes": b"\xff", "/taken": "x"})
         self.put_all({"/ok/below": "x", "/new": "x"})
-        said = self.run_command("v2", "import", "--yes", status=1).stdout
+        done = self.run_command("v2", "import", "--yes", status=1)
         for line in (
             "Imported 1 key: 1 new, 0 changed, 1 unchanged.",
             "Skipped 4 keys (not a path such as /a/b): /a/, /a/../b, /a//b, plain",
@@ -144,7 +144,7 @@ class V2Scenarios:
             "Skipped 2 keys (its directory is a key, too): /ok/below, /taken/key",
             "Skipped 1 key (a v2 key is in the way): /taken",
         ):
-            self.assertIn(f"{line}\n", said)
+            self.assertIn(f"{line}\n", done.stdout, done.stderr)
 
     def test_users_of_the_v2_api(self) -> None:
         """With authentication, the v2 API wants one of its own users. delete removes them last."""

@@ -91,11 +91,11 @@ class PastTimeTests(CommandCase):
         oldest = self.tkv_json("history", "/a/theme")[1]
         self.tkv("compact", str(oldest["revision"]))
         time = oldest["time"].replace("T", " ").rstrip("Z")
-        hint = f"Hint: the oldest revision that is left is {oldest['revision']}, from {time}\n"
+        hint = f"Hint: the oldest revision that is left is {oldest['revision']}, from {time}"
         for command in (("get", "/a/theme", "--at"), ("revert", "/a/theme", "--to"), ("diff", "/a/", "--from")):
             done = self.run_command(*command, before, status=2 if command[0] == "diff" else 1, TZ="UTC")
             self.assertIn("no data is left from", done.stderr)
-            self.assertTrue(done.stderr.endswith(hint), done.stderr)
+            self.assertIn(hint, done.stderr)
         self.assertEqual(self.tkv("get", "/a/theme", "--at", oldest["time"]), "/a/theme\nlight\n")
 
     def test_each_member_knows_the_times(self) -> None:

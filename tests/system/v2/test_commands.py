@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import pty
 import select
@@ -9,7 +10,6 @@ import signal
 import subprocess
 import sys
 from collections.abc import Callable
-from contextlib import suppress
 from functools import partial
 
 from tests.support.clients.twistedkvctl import CommandCase
@@ -24,11 +24,12 @@ class V2Tests(V2Scenarios, CommandCase):
 
     def test_interrupted(self) -> None:
         """Ctrl-C stops an export between transactions, and the next run continues it."""
-        self.start_with_v2()
+        self.start_with_v2(("--enable-v2", "--max-txn-ops=2"))
         for number in range(200):
             self.set(f"/{number:04}", f"value={'x' * 50_000}")
         for _ in range(10):  # on a busy machine, the export may end before the signal arrives
-            if said := self.interrupt_export():
+            said = self.interrupt_export()
+            if b"Stopped" in said:
                 break
             self.tkv("del", "--prefix", "/")
         self.assertIn(b"Run the command again to continue.", said)
@@ -70,7 +71,7 @@ class V2Tests(V2Scenarios, CommandCase):
             shown += read()
         meanwhile()
         os.write(ours, b"y\n")
-        with suppress(OSError):  # the end of the other side
+        with contextlib.suppress(OSError):  # the end of the other side
             while data := read():
                 shown += data
         return shown.decode()

@@ -130,13 +130,13 @@ class Importer:
         try:
             path, value = pair.key[len(self._prefix) :].decode(), pair.value.decode()
         except UnicodeDecodeError:
-            self.skipped.add(_NOT_UTF8, printable(pair.key))
+            self._skipped.add(_NOT_UTF8, printable(pair.key))
             return None
         names = path.split("/")
         if names[0] or len(names) < 2 or not all(names[1:]) or "." in names or ".." in names:
-            self.skipped.add("not a path such as /a/b", printable(pair.key))
+            self._skipped.add("not a path such as /a/b", printable(pair.key))
         elif any(path[: slash.start()] in self._paths for slash in re.finditer("/", path)):
-            self.skipped.add("its directory is a key, too", printable(pair.key))
+            self._skipped.add("its directory is a key, too", printable(pair.key))
         elif not pair.lease:
             self._paths.add(path)
             return V2Key(path, value)
