@@ -72,7 +72,7 @@ def v2() -> None:
 @click.argument("key", default="/")
 @_copy_options
 @connected
-async def export(channel: Channel, key: str, prefix: str, **chosen: Any) -> Status:
+async def export(channel: Channel, /, key: str, prefix: str, **chosen: Any) -> Status:
     """Copy v2 keys to v3 keys.
 
     Copies KEY, or all keys below the directory KEY. The v2 key /a/b becomes the v3 key /a/b with the same value, like
@@ -100,7 +100,7 @@ async def export(channel: Channel, key: str, prefix: str, **chosen: Any) -> Stat
 @v2.command("import")
 @_copy_options
 @connected
-async def import_(channel: Channel, prefix: str, **chosen: Any) -> Status:
+async def import_(channel: Channel, /, prefix: str, **chosen: Any) -> Status:
     """Copy v3 keys to v2 keys.
 
     Copies all v3 keys whose name is a path such as /a/b after PREFIX. The path becomes the v2 key. A key with a lease
