@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import sys
+
 from tests.support.servers.processes import ServerProcess, TwistedkvProcess
 from twistedkv.pb.rpc_pb2 import CompactionRequest
 
@@ -47,7 +49,9 @@ class KeySpaceScenarios:
         self.put_all({"/config/theme": "light"})
         self.tkv("del", "plain")
         said = self.run_command("import", "all.yaml", status=1).stdout
-        self.assertIn("~ /config/theme\n    - light\n    + dark\n+ plain  text\n7 keys: 1 new, 1 changed, 5 unchanged.", said)
+        self.assertIn(
+            "~ /config/theme\n    - light\n    + dark\n+ plain  text\n7 keys: 1 new, 1 changed, 5 unchanged.", said
+        )
         self.assertIn("Nothing was changed", said)
         self.tkv("import", "--yes", stdin=everything)
         self.assertEqual(self.tkv("export"), everything)
@@ -124,6 +128,15 @@ class KeySpaceScenarios:
         self.path("editor").chmod(0o700)
         done = self.run_command("edit", *arguments, status=status, EDITOR=str(self.path("editor")), VISUAL="")
         return done.stdout + done.stderr
+
+    def test_lease_ends_while_editing(self) -> None:
+        """edit does not bring back an expired key as a permanent one, and says why."""
+        (self.server,) = self.start(self.kind, plaintext=True)
+        lease = self.tkv("lease", "grant", "600").split()[1]
+        self.tkv("put", "a", "1", f"--lease={lease}")
+        revoke = f"{sys.executable} -m twistedkv.cli lease revoke {lease}"
+        self.assertIn("never expire", self.edit(f"echo 2 > $1; {revoke}", "a", status=1))
+        self.assertEqual(self.tkv("get", "a"), "")
 
     def test_editing(self) -> None:
         """edit saves the value only if it was changed, and without the newline that editors add."""
