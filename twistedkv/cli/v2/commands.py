@@ -16,7 +16,15 @@ from twistedkv.admin.servers import get_cluster_status
 from twistedkv.cli.command import Group, settings
 from twistedkv.cli.connections.target import Target
 from twistedkv.cli.failures import CommandError, Status
-from twistedkv.cli.keyspace.review import AGAIN, Flags, Review, Wording, live_leases_option, show_all_option, show_secrets_option
+from twistedkv.cli.keyspace.review import (
+    AGAIN,
+    Flags,
+    Review,
+    Wording,
+    live_leases_option,
+    show_all_option,
+    show_secrets_option,
+)
 from twistedkv.cli.session import connected
 from twistedkv.cli.terminal import key_count, prompting
 from twistedkv.cli.v2.client import V2Client, current_endpoint, is_text, v2_client
@@ -64,7 +72,7 @@ def v2() -> None:
 @click.argument("key", default="/")
 @_copy_options
 @connected
-async def export(channel: Channel, key: str, prefix: str, **chosen: Any) -> Status:
+async def export(channel: Channel, /, key: str, prefix: str, **chosen: Any) -> Status:
     """Copy v2 keys to v3 keys.
 
     Copies KEY, or all keys below the directory KEY. The v2 key /a/b becomes the v3 key /a/b with the same value, like
@@ -92,7 +100,7 @@ async def export(channel: Channel, key: str, prefix: str, **chosen: Any) -> Stat
 @v2.command("import")
 @_copy_options
 @connected
-async def import_(channel: Channel, prefix: str, **chosen: Any) -> Status:
+async def import_(channel: Channel, /, prefix: str, **chosen: Any) -> Status:
     """Copy v3 keys to v2 keys.
 
     Copies all v3 keys whose name is a path such as /a/b after PREFIX. The path becomes the v2 key. A key with a lease
