@@ -19,8 +19,9 @@ _TOML_TOKEN: Final = re.compile(
 )
 _NO_SECTION: Final = "\0"  # has the settings before the first section
 _SWITCH: Final = re.compile(r"[\w.-]+")  # a name without a value, as in my.cnf
-_PROPERTY_LINE: Final = re.compile(r"^[ \t\f]*(?:[#!].*|(?P<line>(?:[^\\\n]|\\[\s\S])+))", re.MULTILINE)
-_PROPERTY: Final = re.compile(r"(?P<name>(?:[^\\=:\s]|\\.)*)[ \t\f]*[=:]?[ \t\f]*(?P<value>.*)")
+_PROPERTY_LINE: Final = re.compile(r"^(?:[ \t\f]|\\\n)*(?:[#!].*|(?P<line>(?:[^\\\n]|\\[\s\S])+))", re.MULTILINE)
+_PROPERTY: Final = re.compile(r"(?P<name>(?:[^\\=: \t\f]|\\.)*)[ \t\f]*[=:]?[ \t\f]*(?P<value>.*)")
+_BROKEN_ESCAPE: Final = re.compile(r"(?:[^\\]|\\.)*?\\u(?![0-9A-Fa-f]{4})")
 _PROPERTY_ESCAPES: Final = {"n": "\n", "r": "\r", "t": "\t", "f": "\f"}
 
 
@@ -64,11 +65,12 @@ def read_ini(text: str) -> list[dict[str, Any]]:
     parser = _CaseSensitiveParser(interpolation=None, strict=False, allow_no_value=True, default_section="")
     try:
         parser.read_string(f"[{_NO_SECTION}]\n{text}")
-    except configparser.ParsingError as error:
-        number, _ = error.errors[0]
+    except (configparser.ParsingError, AttributeError) as error:
+        errors = getattr(error, "errors", None)
+        if not errors:  # an AttributeError, or since Python 3.13 a MultilineContinuationError
+            raise RecordError("invalid INI: an indented line follows a name without a value") from None
+        number, _ = errors[0]
         raise RecordError(f"invalid INI: line {number - 1}: expected [section] or name = value") from None
-    except AttributeError:  # before Python 3.13, this is no ParsingError
-        raise RecordError("invalid INI: an indented line follows a name without a value") from None
     sections: dict[str, dict[str, str]] = {}
     for section in parser.sections():
         for name, value in parser.items(section):
@@ -90,7 +92,12 @@ def read_properties(text: str) -> dict[str, str]:
     for found in _PROPERTY_LINE.finditer(text):
         line = re.sub(r"\\\n[ \t\f]*", "", found["line"] or "")
         parts = _PROPERTY.match(line)
-        if parts and line.strip():
+        if _BROKEN_ESCAPE.match(line):
+            number = text.count("\n", 0, found.start()) + 1
+            raise RecordError(
+                f"invalid properties: line {number}: \\u needs four hex digits; write a backslash as \\\\"
+            )
+        if parts and line.strip(" \t\f"):
             properties[_unescape(parts["name"])] = _unescape(parts["value"])
     return properties
 

@@ -102,6 +102,8 @@ def _yaml_mistake(value: bytes) -> str:
         if error.context_mark and _place(error.context_mark) != place:
             return f"{place}, in the part that begins in line {error.context_mark.line + 1}"
         return place
+    except (ValueError, OverflowError):  # PyYAML does not check the escapes in tags and strings
+        return "an escape stands for no character"
 
 
 def _place(mark: Any) -> str:

@@ -9,6 +9,7 @@ from twistedkv.errors import (
     Code,
     LeaderChangedError,
     NoLeaderError,
+    NoSpaceError,
     PermissionDeniedError,
     RequestTooLargeError,
     RPCError,
@@ -46,7 +47,7 @@ class RefusalTests(PlanCase):
             call.caller = Caller("ann", self.member.applier.auth.revision)
             service(call)
 
-        for method in (methods.TXN, methods.RANGE, methods.RANGE_STREAM):
+        for method in (methods.TXN, methods.RANGE, methods.RANGE_STREAM, methods.LEASE_TIME_TO_LIVE):
             self.intercept(method, as_ann)
 
     def plan_import(self, *keys: bytes) -> Plan:
@@ -110,11 +111,14 @@ class RefusalTests(PlanCase):
 
     def test_lease_of_a_forbidden_key(self) -> None:
         """To attach a key to a lease needs the permission for the lease's other keys."""
-        lease = self.grant()
-        self.put(b"secret", lease=lease)
-        self.restrict()
-        plan = self.run_now(kinds.plan_edits(self.planner(), {b"a/1": Edit(b"v", lease=lease), b"a/2": Edit(b"v")}))
-        self.assertEqual((self.apply(plan).done, omitted(plan)), (1, {Reason.FORBIDDEN: [b"a/1"]}))
+        edits = {}
+        for other in (b"read", b"secret", b"z/own"):
+            lease = self.grant()
+            self.put(other, lease=lease)
+            edits[b"a/" + other] = Edit(b"v", lease=lease)
+        self.restrict(may(Permission.READ, b"read"))
+        plan = self.run_now(kinds.plan_edits(self.planner(), edits))
+        self.assertEqual((self.apply(plan).done, omitted(plan)), (1, {Reason.FORBIDDEN: [b"a/read", b"a/secret"]}))
 
     def test_full_quota(self) -> None:
         """A plan that only deletes is still made and applied."""
@@ -127,6 +131,25 @@ class RefusalTests(PlanCase):
         self.apply(self.run_now(kinds.plan_revert(self.planner(), b"a/", then)))
         self.apply(self.run_now(kinds.plan_delete(self.planner(), b"b/")))
         self.assertEqual(list(self.state()), [b"other"])
+
+    def test_quota_is_reached(self) -> None:
+        """A transaction that etcd applies although it answers with the error is counted, and can be undone."""
+        fates = [True, False]
+
+        def exceed(call: Call, service: Handler) -> None:
+            if not fates:
+                service(call)
+                return
+            if fates.pop(0):
+                self.member.answer("Txn", pb.TxnRequest.FromString(call.message))
+            raise NoSpaceError
+
+        self.intercept_changes(exceed)
+        application = Application(self.client, self.plan_import(*(b"%d" % number for number in range(200))))
+        self.failureResultOf(self.begin(apply_all(application)), NoSpaceError)
+        self.assertEqual((application.done, len(self.state())), (128, 128))
+        self.apply(self.run_now(kinds.plan_undo(self.planner(), application.receipt)))
+        self.assertEqual(self.state(), {})
 
     def test_small_limit_for_requests(self) -> None:
         """A limit that the planner was not told is found, and the values that exceed it are left out."""

@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+import contextlib
 import gzip
 import io
 
+from hypothesis import given
+from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
 from twistedkv.keyspace.records import RecordError, read_records
+
+PIECES = (*"[]{}=:,.#;!\\\"' \t\f\n\r\xa0%a1u", '"""', "[a]\n", "a = ", "\n  ", "\\ud800", "1979-05-27", "\ufeff")
 
 
 def values(content: str | bytes, name: str = "-") -> dict[str, str]:
@@ -76,6 +81,17 @@ up = true
         text = "! note \\\na.b=x\\://h # y\n  c\\ d : 1\\\n   2\ne \\u00e4\\ud83d\\ude00\n \nf\n"
         self.assertEqual(values(text, "a.Properties"), {"a.b": "x://h # y", "c d": "12", "e": "ä😀", "f": ""})
 
+    def test_blanks_of_properties(self) -> None:
+        """Java knows only three, a doubled backslash begins no escape, and an empty line may be continued."""
+        text = "a\xa0b=C:\\\\users\n\u3000\n\\\n# note\n"
+        self.assertEqual(values(text, "a.properties"), {"a\xa0b": "C:\\users", "\u3000": ""})
+
+    @given(st.lists(st.sampled_from(PIECES)).map("".join), st.sampled_from(["a.toml", "a.ini", "a.properties", "-"]))
+    def test_any_text(self, text: str, name: str) -> None:
+        """A file is read or refused; there is no other exception."""
+        with contextlib.suppress(RecordError):
+            values(text, name)
+
     def test_refused_by_name(self) -> None:
         """The error names the format, and shows no line of the file."""
         for content, name, expected in (
@@ -84,6 +100,7 @@ up = true
             ("[a]\nb = c\nhunter2 x\n", "-", "INI: line 3"),
             ("[a]\n= hunter2\n", "a.ini", "INI: line 2"),
             ("[a]\nb\n  hunter2\n", "a.ini", "INI"),
+            ("a=1\nb=C:\\users\\hunter2\n", "a.properties", "properties: line 2"),
             ('<?xml version="1.0"?>\n<a/>', "-", "XML"),
             ("<a>b: c</a>", "-", "XML"),
             ("key,value\na,1\n", "-", "CSV"),

@@ -13,6 +13,10 @@ YAML = b"a: 1\nb: 2\n"
 
 
 class BrokenFormatTests(SynchronousTestCase):
+    def test_invalid_escape(self) -> None:
+        """PyYAML raises none of its own errors for it."""
+        self.assertIn("YAML", broken_format(b"k", YAML, b"a: !%C0%80 b\n"))
+
     def test_broken(self) -> None:
         """The warning names the format and the line, and quotes nothing."""
         for before, after, kind, line in (

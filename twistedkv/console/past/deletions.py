@@ -129,7 +129,7 @@ class Deletion:
             return await _all_exist(channel, names)
         if not await _all_exist(channel, [self.first.lowest, self.last.highest]):
             return False
-        then = RangeReader(channel, self.prefix(), self.first.revision - 1, keys_only=True)
+        then = RangeReader(channel, self.prefix(), self.first.revision - 1)  # etcd 3.7 has no leases in keys_only
         try:
             async with aclosing(side_by_side(then, RangeReader(channel, then.prefix, keys_only=True))) as keys:
                 async for each in keys:
@@ -228,6 +228,9 @@ class Grouping:
         request.revision = steps[-1].revision
         try:
             left = await self._channel.unary(methods.RANGE, request)
+            if left.kvs and not left.more:  # etcd 3.7 only returns the leases if it sorts, which reads all values
+                request.sort_target = pb.RangeRequest.VALUE
+                left = await self._channel.unary(methods.RANGE, request)
         except CompactedError:
             return True
         return left.more or any(not each.lease and each.create_revision < steps[0].revision for each in left.kvs)

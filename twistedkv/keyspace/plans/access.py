@@ -2,12 +2,13 @@
 
 A trial is a transaction without conditions that has operations only in its failure branch. That branch never runs, but
 the server checks its permissions and its size. Trials cover many keys at once, because each one is an entry of the Raft
-log, and each refusal a line of the audit log. They delete rather than put, which is allowed when the quota is full.
+log, and each refusal a line of the audit log. They never put, because a put counts against the quota in either
+branch, and could raise the NOSPACE alarm (etcd ``storage/quota.go``, costTxn).
 """
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Callable, Collection, Mapping, Sequence
+from collections.abc import AsyncGenerator, Collection, Mapping, Sequence
 from contextlib import aclosing
 from itertools import pairwise
 from typing import Final
@@ -74,17 +75,25 @@ class Access:
 
     async def unwritable(self, keys: Sequence[bytes]) -> set[bytes]:
         """Those of these keys that the user must not write."""
-        return await self._refused(sorted(keys), _deletions)
+        refused = set()
+        async with aclosing(self._refused(sorted(keys))) as found:
+            async for key in found:
+                self.forbid(key)
+                refused.add(key)
+        return refused
 
     async def unusable(self, leases: Mapping[int, bytes]) -> set[int]:
-        """The leases to which the user must not attach a key. Each comes with a key that the user may write."""
-        new = {key: lease for lease, key in leases.items() if lease not in self._may_use}
+        """The leases to which the user must not attach a key. Each comes with such a key.
 
-        def puts(keys: Sequence[bytes]) -> list[pb.RequestOp]:
-            return [pb.RequestOp(request_put=pb.PutRequest(key=key, lease=new[key])) for key in keys]
-
-        refused = await self._refused(list(new), puts)
-        self._may_use |= {lease: key not in refused for key, lease in new.items()}
+        That needs the permission to write all keys of the lease (etcd ``apply/auth.go``, checkLeasePuts). A lease whose
+        keys the user must not list counts as unusable.
+        """
+        attached = {lease: await self._keys_of(lease) for lease in leases if lease not in self._may_use}
+        are_all_writable = await self._may_write_all([key for keys in attached.values() for key in keys or ()])
+        for lease, keys in attached.items():
+            self._may_use[lease] = keys is not None and (are_all_writable or await self._may_write_all(keys))
+            if not self._may_use[lease]:
+                self.forbid(leases[lease])
         return {lease for lease in leases if not self._may_use[lease]}
 
     async def fits(self, size_bytes: int, writable: bytes) -> bool:
@@ -154,17 +163,30 @@ class Access:
         half = len(keys) // 2
         return {**await self._readable(keys[:half], revision), **await self._readable(keys[half:], revision)}
 
-    async def _refused(
-        self, keys: Sequence[bytes], operations: Callable[[Sequence[bytes]], list[pb.RequestOp]]
-    ) -> set[bytes]:
-        """The keys whose operations the server refuses, found by halving."""
-        if not keys or await self._permits(operations(keys)):
-            return set()
-        if len(keys) == 1:
-            self.forbid(keys[0])
-            return {keys[0]}
-        half = len(keys) // 2
-        return await self._refused(keys[:half], operations) | await self._refused(keys[half:], operations)
+    async def _keys_of(self, lease: int) -> Sequence[bytes] | None:
+        """None if the user must not read all of them."""
+        request = pb.LeaseTimeToLiveRequest(ID=lease, keys=True)
+        try:
+            return list((await self._channel.unary(methods.LEASE_TIME_TO_LIVE, request)).keys)
+        except PermissionDeniedError:
+            return None
+
+    async def _may_write_all(self, keys: Sequence[bytes]) -> bool:
+        async with aclosing(self._refused(sorted(keys))) as found:
+            return await anext(found, None) is None
+
+    async def _refused(self, keys: Sequence[bytes]) -> AsyncGenerator[bytes, None]:
+        """Those of these sorted keys that the user must not write, found by halving."""
+        untried = [keys] if keys else []
+        while untried:
+            some = untried.pop()
+            if await self._permits(_deletions(some)):
+                continue
+            if len(some) == 1:
+                yield some[0]
+            else:
+                half = len(some) // 2
+                untried += [some[half:], some[:half]]
 
     async def _permits(self, operations: Sequence[pb.RequestOp]) -> bool:
         try:

@@ -17,7 +17,7 @@ from twistedkv.client import methods
 from twistedkv.client.kv.rangereader import RangeReader
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.retry import is_outage
-from twistedkv.errors import Code, KVError, LeaseNotFoundError, RPCError
+from twistedkv.errors import Code, KVError, LeaseNotFoundError, NoSpaceError, RPCError
 from twistedkv.keyspace.plans.outcome import Outcome
 from twistedkv.keyspace.plans.plan import ENTRY_BYTES, Plan, name_of
 from twistedkv.pb import rpc_pb2 as pb
@@ -148,16 +148,22 @@ class Application:
         try:
             commit = await self._send(request)
         except KVError as error:
-            if not _may_have_happened(error):
+            # etcd may apply the transaction that exceeds the quota, and still answer with this error.
+            # Source: etcdserver/apply/quota.go, quotaApplierV3.Txn
+            is_full = isinstance(error, NoSpaceError)
+            if not (is_full or _may_have_happened(error)):
                 raise
+            settle = partial(_find_commit, outcome) if is_full else partial(self._send_again, request, outcome)
             try:
-                commit = await self._patiently(partial(self._send_again, request, outcome, earlier))
+                commit = await self._patiently(partial(settle, earlier))
             except KVError as cause:
                 self._record(request)
                 for run in runs.values():
                     self._record_deleted(run)
                 doubtful = len(request.success) - len(runs) + sum(map(len, runs.values()))
                 raise UncertainError(self.done, self._plan.count, doubtful, cause) from None
+            if is_full and commit is None:
+                raise
         if commit is None:
             raise StoppedError(self.done, self._plan.count, await self._obstacle(request, outcome))
         return commit
@@ -245,6 +251,11 @@ class Application:
                 if not is_outage(error) or reactor.seconds() >= until_s:
                     raise
             await deferLater(reactor, _PAUSE_S)
+
+
+async def _find_commit(outcome: Outcome, earlier: int) -> _Commit | None:
+    revision = await outcome.applied_at(earlier)
+    return _Commit(revision, {}) if revision else None
 
 
 def _may_have_happened(error: KVError) -> bool:
