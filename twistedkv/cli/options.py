@@ -163,6 +163,21 @@ def print_settings(chosen: Settings) -> None:
         click.echo(f"ETCDCTL_{name.upper()}={_setting_text(name, getattr(chosen, name))}", err=True)
 
 
+def cluster_options(chosen: Settings) -> list[str]:
+    """The options that another command needs in order not to reach another cluster. They have no password."""
+    values = {
+        "profile": chosen.profile,
+        "endpoints": _without_passwords(chosen.endpoints),
+        "discovery_srv": chosen.discovery_srv,
+        "discovery_srv_name": chosen.discovery_srv_name,
+    }
+    return [f"--{name.replace('_', '-')}={value}" for name, value in values.items() if name in chosen.given]
+
+
+def _without_passwords(endpoints: Iterable[str]) -> str:
+    return re.sub("[^/,]*:[^/].*@", f"{_HIDDEN}@", ",".join(endpoints))
+
+
 def _setting_text(name: str, value: object) -> str:
     match value:
         case bool():
@@ -170,7 +185,7 @@ def _setting_text(name: str, value: object) -> str:
         case float():
             return duration_text(value)
         case tuple():
-            return f"[{re.sub('[^/,]*:[^/].*@', f'{_HIDDEN}@', ','.join(value))}]"
+            return f"[{_without_passwords(value)}]"
         case None | "":
             return ""
     if name in ("password", "auth_jwt_token"):

@@ -96,6 +96,13 @@ class V2Scenarios:
         self.assertEqual(self.node("/lock")["value"], "ours")
         self.assertIn("ttl", self.node("/lock"))
 
+    def test_import_of_a_broken_value(self) -> None:
+        """A v2 value that would no longer be JSON gets a warning."""
+        self.start_with_v2()
+        self.set("/limits", "value=[1]")
+        self.put_all({"/limits": "[1"})
+        self.assertRegex(self.run_command("v2", "import", "--dry-run").stderr, "/limits: .*JSON")
+
     def test_hidden_keys(self) -> None:
         """twistedkv lists hidden keys on request. Those of etcd have to be named."""
         self.start_with_v2()

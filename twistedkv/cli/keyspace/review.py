@@ -14,6 +14,7 @@ import click
 from twistedkv.cli.command import settings
 from twistedkv.cli.failures import CommandError, Status
 from twistedkv.cli.keyspace.preview import change_lines, omitted_names, warning_lines
+from twistedkv.cli.options import cluster_options
 from twistedkv.cli.output import write_lines
 from twistedkv.cli.terminal import key_count, printable, progress, prompting
 from twistedkv.client.transport.channel import Channel
@@ -171,13 +172,17 @@ class Review:
     async def _apply(self, channel: Channel, plan: Plan) -> None:
         can_revert = bool(plan.count) and not self._replaces_leases and await _can_revert(channel, plan)
         application = Application(channel, plan, keeps_receipt=False)
+        is_uncertain = False
         try:
             with self.applying(plan, lambda: application.done) as report:
                 async for _ in application.transactions():
                     report()
             click.echo(self.wording.applied(plan, application.receipt.last_revision))
+        except UncertainError:
+            is_uncertain = True
+            raise
         finally:
-            if application.done and can_revert:
+            if can_revert and (application.done or is_uncertain):
                 has_leases = self.flags.live_leases or bool(plan.ends_s)
                 command = _revert_command(plan, application.receipt.revision, has_leases)
                 click.echo(f"To take this back: {command}", err=True)
@@ -235,13 +240,7 @@ async def _can_revert(channel: Channel, plan: Plan) -> bool:
 def _revert_command(plan: Plan, revision: int, has_leases: bool) -> str:
     """The command that takes a plan back. It has no --yes, because it also reverts later changes in the folder."""
     place = plan.place.decode()
-    chosen = settings()
-    words = ["tkv"]
-    if "profile" in chosen.given:  # without them, the command would revert the keys of another cluster
-        words.append(f"--profile={chosen.profile}")
-    if "endpoints" in chosen.given:
-        words.append(f"--endpoints={','.join(chosen.endpoints)}")
-    words += ["revert", f"--to={revision}"]
+    words = ["tkv", *cluster_options(settings()), "revert", f"--to={revision}"]
     if has_leases:
         words.append("--live-leases")
     if plan.count > 1:

@@ -32,6 +32,7 @@ from twistedkv.keyspace.plans.applying import StoppedError
 from twistedkv.keyspace.plans.kinds import plan_import
 from twistedkv.keyspace.plans.plan import Change, Expiring, Plan, Reason
 from twistedkv.keyspace.plans.planner import Planner
+from twistedkv.keyspace.validity import broken_format
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.kv_pb2 import KeyValue
 
@@ -167,6 +168,9 @@ class Importer:
     def _add(self, key: V2Key, existing: V2Key | None) -> None:
         change = Change(key.path.encode(), None if existing is None else _pair_of(existing), _pair_of(key))
         self._plan.note(change)
+        warning = broken_format(change.key, None if change.before is None else change.before.value, _pair_of(key).value)
+        if warning:
+            self._plan.warn(change.key, warning)
         self._review.note(change)
         self._writes.append(key)
 

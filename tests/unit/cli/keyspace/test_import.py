@@ -5,10 +5,16 @@ from __future__ import annotations
 import json
 import shlex
 import tempfile
+from collections.abc import AsyncIterator
 from pathlib import Path
+
+import click
 
 from tests.support.commands.changes import ChangeCase, Terminal
 from twistedkv.cli.keyspace import transfer
+from twistedkv.cli.options import Settings, cluster_options
+from twistedkv.errors import NoLeaderError
+from twistedkv.keyspace.plans.applying import Application, UncertainError
 
 
 class ImportTests(ChangeCase):
@@ -85,3 +91,23 @@ class ImportTests(ChangeCase):
         """That command names the same cluster."""
         said = self.run_command("--endpoints=http://127.0.0.1:1", "import", self.file({"a": "1"}), "--yes").stderr
         self.assertIn("--endpoints=http://127.0.0.1:1", said)
+
+    def test_options_for_taking_back(self) -> None:
+        """A cluster that was found through DNS is named, too, and a password never is."""
+        chosen = Settings(endpoints=("http://me:hunter2@a:1",), discovery_srv="example.com", user="me:hunter2")
+        chosen.given |= {"endpoints", "discovery_srv", "user"}
+        self.assertEqual(cluster_options(chosen), ["--endpoints=http://***@a:1", "--discovery-srv=example.com"])
+
+    def test_taking_back_without_an_answer(self) -> None:
+        """The command is also printed if the only transaction may or may not have been applied."""
+        said: list[str] = []
+        self.patch(click, "echo", lambda text, err=False: said.append(text))
+
+        async def uncertain(application: Application) -> AsyncIterator[None]:
+            for _ in ():
+                yield
+            raise UncertainError(0, 1, 1, NoLeaderError())
+
+        self.patch(Application, "transactions", uncertain)
+        self.assertRaises(UncertainError, self.run_command, "import", self.file({"a": "1"}), "--yes")
+        self.assertIn("tkv revert --to=1 a", said[-1])
