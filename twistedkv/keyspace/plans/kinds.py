@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import marshal
-from collections.abc import AsyncGenerator, AsyncIterable, Callable, Mapping, Sequence
+from collections.abc import AsyncGenerator, AsyncIterable, Awaitable, Callable, Mapping, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass, replace
+from heapq import merge
 from itertools import islice
 from typing import Final
 
@@ -19,7 +20,7 @@ from twistedkv.keyspace.plans.planner import Planner
 from twistedkv.keyspace.plans.units import Spool
 from twistedkv.pb.kv_pb2 import KeyValue
 
-_IMPORT_KEYS: Final = 5000  # that are compared at a time
+_IMPORT_KEYS: Final = 5000  # that are sorted or compared at a time
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,9 +63,18 @@ async def plan_revert(planner: Planner, prefix: bytes, revision: int, choice: Ch
     return await planner.finish()
 
 
-async def plan_bring_back(planner: Planner, prefix: bytes, revision: int, choice: Choice = EVERYTHING) -> Plan:
-    """Create the keys that existed at a revision, and are missing now. Other keys stay as they are."""
-    async with aclosing(_sides(planner, prefix, prefix, revision, choice)) as sides:
+async def plan_bring_back(
+    planner: Planner, prefix: bytes, revision: int, choice: Choice = EVERYTHING, *, gone_at: int = 0
+) -> Plan:
+    """Create the keys that existed at a revision, and are missing now. Other keys stay as they are.
+
+    Args:
+        gone_at: the keys must have been missing at this revision, too. So those that were deleted later stay deleted.
+    """
+    sides = _sides(planner, prefix, prefix, revision, choice)
+    if gone_at:
+        sides = missing_in(RangeReader(planner.channel, prefix, gone_at, keys_only=True), sides)
+    async with aclosing(sides):
         async for each in sides:
             if each.left is None:
                 await planner.set(prefix + each.key, None, each.right, is_own_lease=True)
@@ -114,7 +124,7 @@ async def plan_import(planner: Planner, batches: AsyncIterable[Sequence[KeyValue
     async for batch in batches:
         for record in batch:
             records.add(record)
-    numbers = records.in_order()
+    numbers = await records.in_order(planner.pause)
     remaining = iter(numbers)
     for _ in range(0, len(numbers), _IMPORT_KEYS):
         chosen = list(islice(remaining, _IMPORT_KEYS))
@@ -182,6 +192,18 @@ async def plan_undo(planner: Planner, receipt: Receipt) -> Plan:
     return await planner.finish()
 
 
+async def missing_in(reader: RangeReader, sides: AsyncGenerator[Difference, None]) -> AsyncGenerator[Difference, None]:
+    """Those of the sorted ``sides`` whose keys the reader does not have below its prefix."""
+    async with aclosing(sides), aclosing(reader.pairs()) as pairs:
+        pair = await anext(pairs, None)
+        async for each in sides:
+            key = reader.prefix + each.key
+            while pair is not None and pair.key < key:
+                pair = await anext(pairs, None)
+            if pair is None or pair.key != key:
+                yield each
+
+
 class _Records:
     """The records of an import. None is planned before all are known, because a later one may have the same key."""
 
@@ -198,13 +220,24 @@ class _Records:
         rest = (record.value, 0, record.end_s) if isinstance(record, Expiring) else (record.value, record.lease, None)
         self._rests.add(marshal.dumps(rest))
 
-    def in_order(self) -> Sequence[int]:
+    async def in_order(self, pause: Callable[[], Awaitable[None]]) -> Sequence[int]:
         """The number of each key's last record, in the order of the keys. Takes no memory if they came in order."""
         numbers = range(len(self._keys))
         if self._is_sorted:
             return numbers
-        last = {self.key(number): number for number in numbers}
-        return [last[key] for key in sorted(last)]
+        last: dict[bytes, int] = {}
+        runs = []  # sorted, and without a key in common
+        for start in range(0, len(numbers), _IMPORT_KEYS):
+            some = {self.key(number): number for number in numbers[start : start + _IMPORT_KEYS]}
+            runs.append(sorted(key for key in some if key not in last))
+            last |= some
+            await pause()
+        keys = merge(*runs)
+        ordered: list[int] = []
+        while len(ordered) < len(last):
+            ordered += (last[key] for key in islice(keys, _IMPORT_KEYS))
+            await pause()
+        return ordered
 
     def key(self, number: int) -> bytes:
         return self._keys.read(range(number, number + 1))

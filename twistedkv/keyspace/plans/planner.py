@@ -115,8 +115,12 @@ class Planner:
             await self._admit()
         if self._read % _REPORT_KEYS == 0:
             self.report(self._read, total and max(total, self._read))
-            if self.pause_s:
-                await deferLater(self.channel.reactor, self.pause_s)
+            await self.pause()
+
+    async def pause(self) -> None:
+        """Leave time for others, if the planner has to."""
+        if self.pause_s:
+            await deferLater(self.channel.reactor, self.pause_s)
 
     async def set(self, key: bytes, now: KeyValue | None, wanted: KeyValue | None, *, is_own_lease: bool) -> None:
         """Give a key the value of ``wanted``, or delete it.
@@ -296,7 +300,7 @@ class Planner:
             self._checked_bytes += change.size_bytes
             if self._checked_bytes >= _CHECKED_BYTES:
                 self._checked_bytes = 0
-                await deferLater(self.channel.reactor, self.pause_s)
+                await self.pause()
 
     async def _lease_is_alive(self, lease: int) -> bool:
         if lease not in self._is_alive:  # to list all leases, the user would have to be allowed to read all their keys

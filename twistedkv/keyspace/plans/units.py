@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import weakref
 from array import array
+from bisect import bisect_right
 from collections.abc import Sequence
 from tempfile import TemporaryFile
 from typing import IO, Final
@@ -37,6 +38,10 @@ class Spool:
     def size_of(self, part: range) -> int:
         """The size of these items."""
         return self._starts[part.stop] - self._starts[part.start]
+
+    def end_within(self, first: int, max_bytes: int) -> int:
+        """The end of the most items from ``first`` on that have at most this size together."""
+        return _end_within(self._starts, first, max_bytes)
 
     def add(self, item: bytes) -> None:
         """Append an item."""
@@ -80,6 +85,7 @@ class Units:
     def __init__(self, *, spills: bool = False) -> None:
         self._requests = Spool(spills=spills)
         self._runs: dict[int, Sequence[bytes]] = {}  # the keys of the units that delete a range
+        self._event_starts = array("q", [0])  # for each unit and the next one: the events of all earlier runs, in bytes
         self.size_bytes = 0
 
     def __len__(self) -> int:
@@ -87,9 +93,11 @@ class Units:
 
     def add(self, request: bytes, run: Sequence[bytes] = ()) -> None:
         """Add a unit. ``run`` has the keys of one that deletes a range."""
+        keys_bytes = sum(map(len, run))
+        self._event_starts.append(self._event_starts[-1] + keys_bytes + _EVENT_BYTES * len(run))
         if run:
             self._runs[len(self)] = run
-            self.size_bytes += sum(map(len, run)) + ITEM_BYTES * len(run)
+            self.size_bytes += keys_bytes + ITEM_BYTES * len(run)
         self._requests.add(request)
         self.size_bytes += len(request) + ITEM_BYTES
 
@@ -106,19 +114,20 @@ class Units:
         return {self._runs[number][0]: self._runs[number] for number in part if number in self._runs}
 
     def parts(self, max_units: int, max_bytes: int) -> list[range]:
-        """The units of each transaction."""
+        """The units of each transaction. They are found by halving, because a loop over all would stall a member."""
         parts: list[range] = []
-        first = events_bytes = 0
-        for number in range(len(self)):
-            run = self._runs.get(number, ())
-            run_bytes = sum(map(len, run)) + _EVENT_BYTES * len(run)
-            is_full = (
-                number - first == max_units
-                or self.request_bytes(range(first, number + 1)) > max_bytes
-                or events_bytes + run_bytes > MAX_RUN_BYTES
+        first = 0
+        while first < len(self):
+            fitting = min(
+                first + max_units,
+                self._requests.end_within(first, max_bytes),
+                _end_within(self._event_starts, first, MAX_RUN_BYTES),
             )
-            if is_full and number > first:
-                parts.append(range(first, number))
-                first, events_bytes = number, 0
-            events_bytes += run_bytes
-        return [*parts, range(first, len(self))] if len(self) else []
+            parts.append(range(first, max(fitting, first + 1)))
+            first = parts[-1].stop
+        return parts
+
+
+def _end_within(starts: Sequence[int], first: int, max_bytes: int) -> int:
+    """The end of the most items from ``first`` on that have at most this size together."""
+    return bisect_right(starts, starts[first] + max_bytes) - 1
