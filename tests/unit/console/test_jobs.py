@@ -141,11 +141,31 @@ class JobTests(StreamCase):
         self.last("undo", job=self.plan)
         self.assertEqual(self.data(), KEYS)
 
+    def test_first_answer_lost(self):
+        """A job that knows of no changed key says if there may be some, and can then be undone."""
+        channel, unary, lost = self.session.channel, self.session.channel.unary, []
+
+        async def lose_answer(method, *arguments):
+            if not lost:
+                response = await unary(method, *arguments)
+                if method is not methods.TXN:
+                    return response
+                lost.append(response)
+            raise RPCError(Code.UNAVAILABLE, "the connection was lost")
+
+        patch = self.patch(channel, "unary", lose_answer)
+        made = self.last("apply", plan=self.plan)
+        self.assertEqual((made["done"], made["isUncertain"], self.copied()), (0, True, 128))
+        patch.restore()
+        self.assertFalse(self.last("undo", job=self.plan)["isUncertain"])
+        self.assertEqual(self.data(), KEYS)
+
     def test_cluster_down(self):
         """A job that cannot reach the cluster ends with the reason."""
         self.cluster.stop(1)
         made = self.last("apply", plan=self.plan)
         self.assertEqual((made["state"], made["done"], bool(made["problem"])), ("stopped", 0, True))
+        self.assertFalse(made["isUncertain"])
 
     def test_member_stops(self):
         """A member that stops ends its jobs between two transactions, tells the page, and starts no more."""

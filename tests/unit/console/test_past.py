@@ -161,6 +161,17 @@ class DeletionTests(PastCase):
                 states.append(entry["isBack"])
             self.assertEqual((states, "names" in entry), ([False, False, True], limit == 10))
 
+    def test_is_back_without_later_deletions(self) -> None:
+        """A key with the same prefix that was deleted later does not have to come back."""
+        self.patch(deletions, "MAX_NAMES", 1)
+        self.put("app/a", "app/b", "app/c")
+        self.delete("app/a", "app/c")
+        self.put("app/a", "app/b", "app/c")
+        self.delete("app/b")
+        self.assertEqual(
+            [(each["count"], each["isBack"]) for each in self.search()["changes"]], [(1, False), (2, True)]
+        )
+
     def test_look_further(self) -> None:
         """A search that has stopped says so, and the next one continues there. Its progress only grows."""
         self.patch(latest, "SEARCH", SEARCH._replace(revisions=100))

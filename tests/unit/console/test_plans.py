@@ -92,6 +92,14 @@ class PlanTests(StreamCase):
         self.assertEqual(lines[0], {"done": 2000, "of": 2100, "isReading": True})
         self.assertEqual(self.data(), old | {"a/1": "theirs", "a/new": "theirs"})
 
+    def test_bring_back_one_deletion(self):
+        """Keys that were deleted after the deletion's last revision stay deleted."""
+        past = self.write(dict.fromkeys(["a/0", "a/1", "a/2", "a/3", "a/4", "a/5"], "old"))
+        last = self.write(dict.fromkeys(["a/1", "a/3", "a/5"]))
+        self.write(dict.fromkeys(["a/0", "a/4"]))
+        self.last("bring-back", prefix="a/", revision=past, lastRevision=last)
+        self.assertEqual(list(self.data()), ["a/1", "a/2", "a/3", "a/5"])
+
     def test_leases(self):
         """The preview says what happens to each lease, and names the keys that are left out for theirs."""
         self.grant(7)

@@ -14,7 +14,7 @@ from twisted.logger import Logger
 from twistedkv.client.transport.channel import Channel
 from twistedkv.console.outages import describe_failure
 from twistedkv.errors import KVError
-from twistedkv.keyspace.plans.applying import Application, Receipt
+from twistedkv.keyspace.plans.applying import Application, Receipt, UncertainError
 from twistedkv.keyspace.plans.plan import Plan, name_of
 from twistedkv.protocols.status import for_client
 
@@ -90,6 +90,7 @@ class Job:
     Attributes:
         id: that of its plan.
         done, count: the number of keys that it has changed, and that the plan changes.
+        is_uncertain: it may have changed more keys than ``done``, which its undo covers.
         problem: why it has stopped; empty if the user has stopped it.
         revision_before: at which its keys had their former values.
         last_revision: of its last transaction.
@@ -109,6 +110,7 @@ class Job:
         self.state = State.RUNNING
         self.problem = ""
         self.done = 0
+        self.is_uncertain = False
         self.last_revision = 0
         self.receipt: Receipt | None = None
         self.changed_s = channel.reactor.seconds()
@@ -172,6 +174,7 @@ class Job:
                         return
                     self.progress.notify()
         except KVError as error:
+            self.is_uncertain = isinstance(error, UncertainError)
             self.problem = await describe_failure(self._channel, error)
 
     def _note(self, application: Application) -> None:

@@ -24,6 +24,7 @@ from twistedkv.client.transport.channel import Channel
 from twistedkv.console.past.lookback import PAUSE_S, SLICE, KeyRange, Topic, slices_of, within
 from twistedkv.errors import CompactedError
 from twistedkv.keyspace.comparing import MAX_TXN_OPS, REPEATABLE_TXN, side_by_side
+from twistedkv.keyspace.plans.kinds import missing_in
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.kv_pb2 import Event
 
@@ -130,8 +131,10 @@ class Deletion:
         if not await _all_exist(channel, [self.first.lowest, self.last.highest]):
             return False
         then = RangeReader(channel, self.prefix(), self.first.revision - 1, keys_only=True)
+        spared = RangeReader(channel, then.prefix, self.last.revision, keys_only=True)
+        sides = side_by_side(then, RangeReader(channel, then.prefix, keys_only=True))
         try:
-            async with aclosing(side_by_side(then, RangeReader(channel, then.prefix, keys_only=True))) as keys:
+            async with aclosing(missing_in(spared, sides)) as keys:
                 async for each in keys:
                     if each.right is None and each.left is not None and not each.left.lease:
                         return False

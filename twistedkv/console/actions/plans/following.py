@@ -52,6 +52,7 @@ def _describe(session: Session, job: Job) -> object:
         "problem": job.problem,
         "done": job.done,
         "of": job.count,
+        "isUncertain": job.is_uncertain,
         "omitted": describe_omitted(job.omitted),
         "revision": str(job.last_revision),
         "ageS": session.channel.reactor.seconds() - job.changed_s,

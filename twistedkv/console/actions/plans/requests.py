@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Mapping
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 from twistedkv.console.actions.folders import is_shown
@@ -40,11 +41,16 @@ def restore_keys(session: Session, parameters: Mapping[str, Any]) -> Lines:
 
 
 def bring_back(session: Session, parameters: Mapping[str, Any]) -> Lines:
-    """Create the keys below ``prefix`` that existed at ``revision``, and are missing now."""
+    """Create the keys below ``prefix`` that existed at ``revision``, and are missing now.
+
+    Without ``names``, the ``lastRevision`` of a deletion leaves out the keys that were deleted after it.
+    """
     planning = Planning(session, parameters)
     prefix, revision, choice = bytes_of(parameters, "prefix"), number_of(parameters, "revision"), _choice_of(parameters)
     subject, past = Subject(Kind.BRING_BACK), _past_of(revision, prefix, choice)
-    return planning.lines(subject, lambda each: kinds.plan_bring_back(each, prefix, revision, choice), past)
+    gone_at = number_of(parameters, "lastRevision", 0) if choice.names is None else 0
+    make = partial(kinds.plan_bring_back, prefix=prefix, revision=revision, choice=choice, gone_at=gone_at)
+    return planning.lines(subject, make, past)
 
 
 def import_file(session: Session, parameters: Mapping[str, Any]) -> Lines:
