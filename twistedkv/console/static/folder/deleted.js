@@ -25,10 +25,10 @@ export function Deleted({ prefix, onChange }) {
   lastJob.current = useJobs().findLast((each) => each.state !== "running")?.job ?? lastJob.current;
   /** @param {server.Deletion} deletion */
   const entry = (deletion) => {
-    const { name, count, revision, names, isBack, isCut } = deletion;
+    const { name, count, revision, lastRevision, names, isBack, isCut } = deletion;
     const before = Number(revision) - 1;
     const label = `${keyLabel(name) || "several folders"}${count > 1 ? `, ${countLabel(count, "key")}` : ""}`;
-    const parameters = { prefix: deletion.prefix, revision: String(before), names };
+    const parameters = { prefix: deletion.prefix, revision: String(before), lastRevision, names };
     const bringBack = () => confirmPlan("bring-back", parameters, `Bring back ${keyLabel(name) || "deleted keys"}`);
     /** The address may be the present one, so the link alone would do nothing. @param {Event} event */
     const look = (event) => {

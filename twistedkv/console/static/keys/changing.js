@@ -1,6 +1,6 @@
 // Changes keys that the caller has already shown to the user, and offers to undo that.
 import { dismiss, followJob, show } from "../plans/jobs.js";
-import { REASONS, sentence } from "../plans/words.js";
+import { mayHaveChanged, REASONS, sentence } from "../plans/words.js";
 import { follow } from "../server/api.js";
 import { Code, hasCode } from "../server/request.js";
 import { keyLabel } from "../shared/bytes.js";
@@ -30,7 +30,7 @@ export async function changeIfUnchanged(edits, text) {
   });
   if (made === undefined) return false;
   if (made === null) throw new Error("The connection was lost. Look at the key to see whether it was saved.");
-  if (!made.done) dismiss(made);
+  if (!mayHaveChanged(made)) dismiss(made);
   if (made.state !== "done") throw new Error(sentence(made.problem) || "The change was stopped.");
   const [omitted] = made.omitted;
   if (omitted) throw new NotSavedError(omitted);

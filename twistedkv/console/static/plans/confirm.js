@@ -6,7 +6,7 @@ import { notify, showDialog } from "../shared/dialogs.js";
 import { fieldsOf, focusOn, html } from "../shared/html.js";
 import { apply, dismiss, jobLabel, show, stop, useJobs } from "./jobs.js";
 import { Changes, Counts, LeftOut, Warning, Warnings } from "./preview.js";
-import { actionLabel, changesOf, progressLabel, readingLabel, sentence } from "./words.js";
+import { actionLabel, changesOf, mayHaveChanged, progressLabel, readingLabel, sentence } from "./words.js";
 
 const SETTLE_MS = 250; // without typing, before the server is asked; an import sends the whole file each time
 const CAREFUL = 100; // to delete more keys than this, the user has to type their prefix
@@ -143,7 +143,7 @@ function PlanDialog({ stream, parameters, title, verb, about, Fields, warn, pref
     try {
       const made = await running;
       if (made.state === "done") return dialog.current?.close();
-      if (!made.done && dialog.current?.open) dismiss(made);
+      if (!mayHaveChanged(made) && dialog.current?.open) dismiss(made);
       note({ problem: made.problem || jobLabel(made) });
     } catch (failure) {
       if (dialog.current?.open) note({ problem: messageOf(failure) });

@@ -3,7 +3,7 @@ import { useLayoutEffect, useState } from "preact/hooks";
 import { ask, follow } from "../server/api.js";
 import { Code, hasCode, messageOf } from "../server/request.js";
 import { notify } from "../shared/dialogs.js";
-import { madeLabel } from "./words.js";
+import { madeLabel, mayHaveChanged } from "./words.js";
 
 const RETRY_MS = 1000;
 const UNKNOWN = "Look at the keys to see what was changed.";
@@ -40,7 +40,7 @@ export function dismiss({ job }) {
 
 /** Show the news of a job. @param {Job} news */
 export function show(news) {
-  if (news.state !== "running" && news.done) {
+  if (news.state !== "running" && mayHaveChanged(news)) {
     for (const each of jobs.values()) if (each.state !== "running") jobs.delete(each.job);
   }
   jobs.set(news.job, { ...jobs.get(news.job), ...news });

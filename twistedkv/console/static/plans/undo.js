@@ -16,6 +16,7 @@ import {
   changesOf,
   isUndo,
   madeLabel,
+  mayHaveChanged,
   omittedLabel,
   readingLabel,
   reversalOf,
@@ -25,7 +26,7 @@ import {
 loadStyles("plans/style.css");
 
 /** @param {server.Made} made */
-const isReversible = (made) => made.state !== "running" && made.done > 0 && !made.isUndone;
+const isReversible = (made) => made.state !== "running" && mayHaveChanged(made) && !made.isUndone;
 
 /** Show what it would change to undo or redo a job. @param {server.Made} made as the server has just described it */
 function previewReversal(made) {

@@ -51,6 +51,9 @@ export function copyLabel(copied, deleted) {
   return copied ? `Copy ${numberLabel(copied)} and delete ${deletion}` : `Delete ${deletion}`;
 }
 
+/** Whether a job may have something to take back. @param {server.Made} made */
+export const mayHaveChanged = ({ done, isUncertain }) => done > 0 || isUncertain;
+
 /** "Undo" or "Redo", whichever takes a change back. @param {server.Made} made */
 export const reversalOf = (made) => (isUndo(made) ? REDO : UNDO).verb;
 
@@ -61,7 +64,8 @@ export const doneLabel = (made) => countLabel(keysOf(made, made.done), "key");
 function keysLabel(made) {
   const [place, from, to] = [made.place, made.from ?? "", made.to ?? ""].map(keyLabel);
   const all = countLabel(keysOf(made, made.of), "key");
-  const keys = made.done < made.of ? `${numberLabel(keysOf(made, made.done))} of ${all}` : all;
+  const isPart = made.done < made.of && (made.done > 0 || !made.isUncertain);
+  const keys = isPart ? `${numberLabel(keysOf(made, made.done))} of ${all}` : all;
   if (to) return `${keys} from ${from} to ${to}`;
   if (made.of === 1) return place;
   return place ? `${keys} in ${place}` : keys;

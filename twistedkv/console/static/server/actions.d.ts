@@ -43,7 +43,7 @@ declare namespace server {
   /** The parameters of each stream, and one of its lines. */
   interface Streams {
     apply: [{ plan: string }, Made];
-    "bring-back": [{ prefix: string; revision: string; names?: string[] } & Planning, Line];
+    "bring-back": [{ prefix: string; revision: string; lastRevision?: string; names?: string[] } & Planning, Line];
     changes: [{ after?: string; earlier?: number }, Batch | { problem: string }];
     cluster: [Empty, Partial<Cluster> & { health: Health; samples: Sample[]; isComplete: boolean }];
     copy: [{ from: string; to: string; isLevel: boolean; moves: boolean } & Planning, Line];
@@ -135,6 +135,7 @@ declare namespace server {
     state: "running" | "done" | "stopped";
     problem: string;
     done: number;
+    isUncertain: boolean;
     of: number;
     omitted: Omitted[];
     revision: string;
