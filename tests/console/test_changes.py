@@ -92,6 +92,27 @@ class LiveTests(SharedServerCase):
         expect(entries).to_have_count(3)
         expect(entries.first).to_contain_text("deleted a")
 
+    def test_earlier_changes_fail(self) -> None:
+        """If the earlier changes cannot be read, the view says so, and can try again."""
+        self.open_with({"a": "1"})
+
+        def fail_earlier(route: Route) -> None:
+            if "earlier" in route.request.post_data_json:
+                route.abort()
+            else:
+                route.continue_()
+
+        self.page.route("**/changes", fail_earlier)
+        self.page.get_by_role("link", name="Changes").click()
+        alert = self.page.get_by_role("alert")
+        expect(alert).to_contain_text("Earlier changes")
+        entries = self.page.get_by_role("listitem")
+        expect(entries).to_have_count(0)
+        self.page.unroute("**/changes")
+        self.press("Try again")
+        expect(entries).to_contain_text(["created a 1"])
+        expect(alert).to_have_count(0)
+
     def test_expired(self) -> None:
         """The time left of a lease is shown. When it has run out, the key disappears, and can be created again."""
         self.grant(1, ["k"], ttl_s=3)

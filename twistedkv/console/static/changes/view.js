@@ -1,6 +1,7 @@
 // A log of changes, to be left open on a second screen.
 import { useEffect, useRef, useState } from "preact/hooks";
 import { ask, follow } from "../server/api.js";
+import { useAnswer } from "../shared/answers.js";
 import { addressOf, keyLabel, toText, typedKey } from "../shared/bytes.js";
 import { html, withValue } from "../shared/html.js";
 import { emptyState, icon } from "../shared/icons.js";
@@ -21,17 +22,26 @@ const LOOKS = { created: ["plus", "good"], changed: ["pencil", ""], deleted: ["t
 /**
  * The latest changes before now, newest first. Only twistedkv records when they were made.
  * @param {AbortSignal} signal
+ * @returns {Promise<{changes: Entry[], skipped: number}>}
  */
 async function readEarlier(signal) {
   for await (const batch of follow("changes", { earlier: EARLIER }, signal)) {
-    const changes = "changes" in batch ? batch.changes : [];
-    if (!changes.length) continue; // the watch has only begun
+    if ("problem" in batch) continue; // the feed reports an outage, and the watch goes on after it
+    const { changes, skipped } = batch;
+    if (!changes.length && !skipped) continue; // the watch has only begun
     const times = await ask("times", { revisions: changes.map((change) => change.revision) }, signal);
     /** @param {server.Change} change */
     const timeOf = ({ revision }) => (times[revision] ? clockLabel(times[revision]) : "earlier");
-    return changes.map((change) => ({ ...change, time: timeOf(change) })).reverse();
+    return { changes: changes.map((change) => ({ ...change, time: timeOf(change) })).reverse(), skipped };
   }
-  return [];
+  throw new Error("The connection was lost.");
+}
+
+/** The same, and then the end of its watch. @param {AbortSignal} signal */
+function readEarlierOnce(signal) {
+  const watch = new AbortController();
+  signal.addEventListener("abort", () => watch.abort());
+  return readEarlier(watch.signal).finally(() => watch.abort());
 }
 
 /** @param {server.Change} change */
@@ -42,7 +52,10 @@ export function View({ path }) {
   const [prefix, setPrefix] = useState(decodeURIComponent(path));
   const [isPaused, setPaused] = useState(false);
   const [changes, setChanges] = useState(/** @type {Entry[]} */ ([])); // newest first
-  const [earlier, setEarlier] = useState(/** @type {Entry[]} */ ([])); // before the view was opened
+  const [attempt, setAttempt] = useState(0);
+  const [found, failure] = useAnswer(readEarlierOnce, [attempt]); // before the view was opened
+  const [isCleared, setCleared] = useState(false);
+  const earlier = found && !isCleared ? found : { changes: [], skipped: 0 };
   const [counts, setCounts] = useState({ seen: 0, skipped: 0 });
   const problem = useFeedProblem();
   const paused = useRef(false);
@@ -62,22 +75,14 @@ export function View({ path }) {
       }, true),
     [],
   );
-  useEffect(() => {
-    const request = new AbortController();
-    readEarlier(request.signal)
-      .then(setEarlier, () => {})
-      .finally(() => request.abort()); // the feed reports errors
-    return () => request.abort();
-  }, []);
   const clear = () => {
     setChanges([]);
-    setEarlier([]);
+    setCleared(true);
   };
   const start = atob(typedKey(prefix));
   const live = new Set(changes.map(idOf));
-  const shown = [...changes, ...earlier.filter((change) => !live.has(idOf(change)))].filter((change) =>
-    atob(change.name).startsWith(start),
-  );
+  const older = earlier.changes.filter((change) => !live.has(idOf(change)));
+  const shown = [...changes, ...older].filter((change) => atob(change.name).startsWith(start));
   return html`<div class="changes">
     <div class="toolbar">
       <input type="search" placeholder="Keys that start with" aria-label="Show changes of keys that start with"
@@ -87,6 +92,14 @@ export function View({ path }) {
       <span class="muted">${countLabel(counts.seen, "change")} since you opened this view</span>
     </div>
     ${problem && html`<p class="error" role="alert">Changes are not shown at the moment: ${problem}</p>`}
+    ${
+      failure &&
+      !problem &&
+      !isCleared &&
+      html`<p role="alert"><span class="error">Earlier changes could not be read: ${failure}</span>
+        ${" "}<button onClick=${() => setAttempt(attempt + 1)}>Try again</button></p>`
+    }
+    ${earlier.skipped > 0 && html`<p class="muted">Not shown: ${countLabel(earlier.skipped, "earlier change")}.</p>`}
     ${counts.skipped > 0 && html`<p class="muted">${numberLabel(counts.skipped)} changes came too fast to show.</p>`}
     ${!shown.length && emptyState("pulse", nothingYet(prefix, isPaused))}
     <ol class="log">${shown.map(lineOf)}</ol>
