@@ -147,6 +147,25 @@ class TimeTests(FolderCase):
         self.assertEqual(self.data(), {"f/a": "1", "f/sub/b": "2"})
 
 
+class CompactionTests(FolderCase):
+    def test_moment_that_is_shown(self):
+        """The table of a compacted moment gives way to advice. Back at now, the slider begins at the compaction."""
+        self.open_folder("f/", {"f/a": "1"})
+        past = self.everything().header.revision
+        self.put("f/a", "2")
+        slider = self.open_time_panel().get_by_role("slider")
+        expect(slider).to_have_attribute("max", str(past + 1))
+        slider.fill(str(past))
+        revert = self.page.get_by_role("button", name="Revert all")
+        expect(revert).to_be_enabled()
+        self.call(pb.CompactionRequest(revision=past + 1))
+        self.put("f/a", "3")
+        expect(self.page.get_by_role("alert")).to_contain_text("Now")
+        expect(revert).to_have_count(0)
+        self.page.get_by_role("button", name="Now", exact=True).click()
+        expect(slider).to_have_attribute("min", str(past + 1))
+
+
 class TransferTests(FolderCase):
     def test_compare_and_copy(self):
         """A folder is compared with its neighbour, line by line, too, and a chosen key is copied across."""
@@ -154,7 +173,7 @@ class TransferTests(FolderCase):
         self.open_folder("c/prod/", pairs)
         self.press("Compare")
         expect(self.names).to_have_text(["b", "c", "a"])
-        self.press("line by line")
+        self.press("c/prod/b line by line")
         expect(self.page.locator(".difference .changed")).to_have_text(f"y{MARKUP}")
         self.page.get_by_label("Choose c/prod/c").check()
         self.press("Copy 1 key to prod/")
@@ -162,6 +181,14 @@ class TransferTests(FolderCase):
         self.confirm("Copy 1 key")
         expect(self.names).to_have_text(["b", "a", "c"])
         self.assertEqual(self.data(), pairs | {"c/prod/c": "3"})
+
+    def test_compare_white_space(self):
+        """Short values that differ only in white space have signs, in their row and line by line."""
+        self.open_folder("c/prod/", {"c/prod/k": "a", "c/test/k": "a "})
+        self.press("Compare")
+        expect(self.page.locator(".sides .short-value")).to_have_text(["a", "a·"])
+        self.press("line by line")
+        expect(self.page.locator(".difference .changed td")).to_have_text(["a", "a·"])
 
     def test_compare_with_secrets(self):
         """The lines of a value stay hidden if only the other folder's name suggests a secret."""

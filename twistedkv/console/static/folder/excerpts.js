@@ -26,6 +26,12 @@ function commonLength(one, other) {
   return isInWord(one[length]) || isInWord(other[length]) ? wordStart(one, length) : length;
 }
 
+/** Line ends get a sign, and so do spaces and tabs if there is nothing else. @param {string} text */
+function withSigns(text) {
+  const spaced = text.trim() ? text : text.replaceAll(" ", "·").replaceAll("\t", "→");
+  return spaced.replaceAll("\r", "␍").replaceAll("\n", "↵");
+}
+
 /**
  * A value with the part marked that differs from the other value.
  * @param {server.Cell | null} cell
@@ -49,7 +55,7 @@ export function comparedValue(cell, otherCell) {
   const isLate = start > 2 * CONTEXT && Math.max(own.length, other.length) > FITS;
   const first = isLate ? wordStart(own, start - CONTEXT) : 0;
   const before = `${first ? "…" : ""}${own.slice(first, start).join("")}`;
-  const marked = own.slice(start, end).join("").replaceAll("\r", "␍").replaceAll("\n", "↵");
+  const marked = withSigns(own.slice(start, end).join(""));
   const after = `${own.slice(end).join("")}${isWhole(cell) ? "" : "…"}`;
   return html`<span class="short-value">${before}<mark>${marked}</mark>${after}</span>`;
 }

@@ -12,6 +12,9 @@ const FIRST_ROWS = 100;
 const MAX_ROWS = 5000; // as in folders.py
 const PAUSE_MS = 300; // at least, before a table is read again
 const PAUSE_FACTOR = 10; // times as long as the reading took, so that a large table does not keep the server busy
+const COMPACTED =
+  "This moment is no longer in the history, which has been compacted. Click Now to see how far back you can still go. " +
+  "Older values are only in backups.";
 
 /** @typedef {Omit<server.Streams["table"][0], "limit">} Query */
 
@@ -51,7 +54,9 @@ export function useTable(query) {
           setError("");
         } catch (failure) {
           if (isAborted(failure)) return;
-          setError(messageOf(failure));
+          const isGone = Number(query.otherRevision) > 0 && messageOf(failure).includes("compacted");
+          if (isGone) setTable(null); // its rows could not be reverted
+          setError(isGone ? COMPACTED : messageOf(failure));
         }
         setProgress(null);
         const pause = Math.max(PAUSE_MS, PAUSE_FACTOR * (performance.now() - began));

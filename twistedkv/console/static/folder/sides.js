@@ -11,9 +11,7 @@ import { emptyState, icon } from "../shared/icons.js";
 import { countLabel, numberLabel } from "../shared/labels.js";
 import { looksSecret, Secret } from "../shared/secrets.js";
 import { comparedValue } from "./excerpts.js";
-import { joined, nameLink, shortValue, textOf, useTable } from "./rows.js";
-
-const SHORT = 24; // characters; longer values can be compared line by line
+import { joined, nameLink, shortValue, useTable } from "./rows.js";
 
 /**
  * @param {object} properties
@@ -74,7 +72,6 @@ export function Sides({ prefix, otherPrefix, otherRevision, filter, rights, onRe
       : !left
         ? ["danger", isPast ? "deleted since" : `only in ${other}`]
         : ["warning", isPast ? "changed since" : "differs"];
-    const isLong = [left, right].some((cell) => cell && (cell.bytes > SHORT || textOf(cell)?.includes("\n")));
     const isTicked = ticked.some((each) => each.name === name);
     const toggle = () => setTicked(isTicked ? ticked.filter((each) => each.name !== name) : [...ticked, row]);
     /** @param {server.Cell | null} cell @param {string} whole @param {string} title */
@@ -97,7 +94,6 @@ export function Sides({ prefix, otherPrefix, otherRevision, filter, rights, onRe
         ${differs && html`<span class="badge ${kind}">${state}</span>`}
         ${
           differs &&
-          isLong &&
           html`<button class="quiet only-icon" title="Compare line by line" aria-expanded=${opened === name}
             aria-label="Compare ${keyLabel(key)} line by line"
             onClick=${() => setOpened(opened === name ? null : name)}>

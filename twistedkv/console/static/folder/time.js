@@ -28,12 +28,12 @@ export function Slider({ prefix, revision, onChange }) {
   const toggle = (/** @type {EventAt<HTMLDetailsElement>} */ event) => setShowsDeleted(event.currentTarget.open);
   const isPast = revision > 0;
   useEffect(() => {
-    if (isPast) return undefined; // the scale must not move under the user's hand
     let waiting = 0;
     const refresh = () => {
       waiting = 0;
       setChanges((count) => count + 1);
     };
+    if (isPast) return refresh; // on the return to now: the scale must not move under the user's hand
     const end = subscribe(() => (waiting ||= setTimeout(refresh, REFRESH_MS)));
     return () => {
       clearTimeout(waiting);

@@ -200,7 +200,7 @@ function PlanDialog({ stream, parameters, title, verb, about, Fields, warn, pref
         </label>`
       }
       ${isMistyped && needsPrefix && html`<p class="error" role="alert">Type exactly ${prefix} to confirm.</p>`}
-      ${problem && html`<p class="error" role="alert">${sentence(problem)}</p>`}
+      ${problem && html`<p class="error" role="alert">${withCommands(sentence(problem))}</p>`}
       ${isRunning && job && html`<${JobProgress} job=${job} />`}
       <div class="actions">
         <button type="button" onClick=${() => dialog.current?.close()}>
@@ -213,6 +213,10 @@ function PlanDialog({ stream, parameters, title, verb, about, Fields, warn, pref
     </form>
   </dialog>`;
 }
+
+/** The server's messages have commands between backticks. @param {string} text */
+const withCommands = (text) =>
+  text.split(/`(tkv [^`]+)`/).map((part, at) => (at % 2 ? html`<code>${part}</code>` : part));
 
 /** The numbers are not read aloud each time that they change. @param {{job: import("./jobs.js").Job}} properties */
 export function JobProgress({ job }) {
