@@ -13,8 +13,8 @@ const MAX_ROWS = 5000; // as in folders.py
 const PAUSE_MS = 300; // at least, before a table is read again
 const PAUSE_FACTOR = 10; // times as long as the reading took, so that a large table does not keep the server busy
 const COMPACTED =
-  "This moment is no longer in the history, which has been compacted. Click Now to see how far back you can still go. " +
-  "Older values are only in backups.";
+  "This moment is no longer in the history, which has been compacted. " +
+  "Click Now to see how far back you can still go. Older values are only in backups.";
 
 /** @typedef {Omit<server.Streams["table"][0], "limit">} Query */
 
