@@ -133,7 +133,7 @@ class SecretValueTests(PageCase):
         self.assert_hidden(".log", 2)
         self.go_to("#/keys/app/")
         self.assert_hidden("table.folder", 2)
-        self.press("Export")
+        self.choose("Export")
         self.assert_hidden("dialog", 1)
         self.page.keyboard.press("Escape")
         self.go_to("#/keys/app/b")

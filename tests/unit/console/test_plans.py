@@ -176,7 +176,7 @@ class PlanTests(StreamCase):
             ("undo", {"job": made["job"]}),
         ):
             error = self.assertRaises(RPCError, self.preview, stream, **parameters)
-            self.assertRegex(error.text, rf"revision {oldest} .*backup")
+            self.assertRegex(error.text, rf"revision {oldest}\b.*backup")
 
     def test_read_only(self):
         """A read-only console refuses all that changes keys, or prepares a change."""

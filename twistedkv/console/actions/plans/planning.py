@@ -134,10 +134,10 @@ class Planning:
         try:
             oldest = await oldest_revision(self._session.channel, past.key or b"\0")
         except KVError:
-            return f"{gone}. You can still revert to a later revision. {_BACKUPS}"
+            return f"{gone}. Only later changes can still be reverted. {_BACKUPS}"
         if oldest <= past.revision:
             return meanwhile
-        return f"{gone}. You can still revert to revision {oldest} or a later one. {_BACKUPS}"
+        return f"{gone}. Only later changes can still be reverted, back to revision {oldest}. {_BACKUPS}"
 
     def _note(self, change: Change) -> None:
         entries = 2 if change.action is Action.CREATE else 1

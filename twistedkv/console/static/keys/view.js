@@ -2,6 +2,7 @@
 import { useEffect, useRef, useState } from "preact/hooks";
 import { subscribe, useFeedProblem } from "../changes/feed.js";
 import { Overview } from "../overview/view.js";
+import { useAnswer } from "../shared/answers.js";
 import { fromAddress, keyLabel, typedKey } from "../shared/bytes.js";
 import { focusOn, html, withValue } from "../shared/html.js";
 import { emptyState, icon } from "../shared/icons.js";
@@ -9,7 +10,6 @@ import { useShortcut } from "../shared/shortcuts.js";
 import { Splitter } from "../shared/splitter.js";
 import { loadStyles } from "../shared/styles.js";
 import { KEY_SHORTCUTS, KeyDetail } from "./detail.js";
-import { LevelDetail } from "./level.js";
 import { createKey } from "./operations.js";
 import { useKeyRights } from "./rights.js";
 import { Rows } from "./rows.js";
@@ -52,6 +52,16 @@ function noKeys(isRestricted, create) {
       ${create && html`<p><button class="primary" onClick=${create}>${icon("plus")}Create the first key</button></p>`}
       <p>In a terminal: <code class="command">tkv put /config/theme dark</code></p>`,
   );
+}
+
+/**
+ * The page of a folder. The first page does not need its modules, so they are loaded here.
+ * @param {Parameters<typeof import("./level.js").LevelDetail>[0]} properties
+ */
+function Folder(properties) {
+  const [level, error] = useAnswer(() => import("./level.js"), []);
+  if (error) return html`<p class="error" role="alert">A part of the console could not be loaded. Reload the page.</p>`;
+  return level && html`<${level.LevelDetail} ...${properties} />`;
 }
 
 /** @param {{path: string}} properties */
@@ -136,7 +146,7 @@ export function View({ path: address }) {
       ${
         path &&
         isLevel &&
-        html`<${LevelDetail} key=${address} name=${selected} rights=${rights} start=${Number(revision) || 0} />`
+        html`<${Folder} key=${address} name=${selected} rights=${rights} start=${Number(revision) || 0} />`
       }
     </section>
   </div>`;
