@@ -17,6 +17,7 @@ from twistedkv.errors import KVError
 from twistedkv.keyspace.plans.applying import Application, Receipt, UncertainError
 from twistedkv.keyspace.plans.plan import Plan, name_of
 from twistedkv.protocols.status import for_client
+from twistedkv.waiting.deferreds import DeferredGroup
 
 CONSOLE_STOPPED: Final = "the console was stopped"
 _ABORTED: Final = f"{CONSOLE_STOPPED} before the cluster had answered, so one more transaction may have been applied"
@@ -61,29 +62,6 @@ class State(StrEnum):
     STOPPED = "stopped"
 
 
-class Signal:
-    """Wakes all that wait for news."""
-
-    def __init__(self) -> None:
-        self._waiting: list[Deferred[None]] = []
-
-    def wait(self) -> Deferred[None]:
-        """Fires at the next :meth:`notify`."""
-        waiting: Deferred[None] = Deferred(self._forget)
-        self._waiting.append(waiting)
-        return waiting
-
-    def notify(self) -> None:
-        """There is news."""
-        waiting, self._waiting = self._waiting, []
-        for each in waiting:
-            each.callback(None)
-
-    def _forget(self, waiting: Deferred[None]) -> None:
-        if waiting in self._waiting:
-            self._waiting.remove(waiting)
-
-
 class Job:
     """A plan that is being applied, or has been. It does not keep the plan after it has ended.
 
@@ -96,7 +74,7 @@ class Job:
         last_revision: of its last transaction.
         receipt: for the undo; None while it runs, and after the receipt was evicted.
         changed_s: when it last made progress.
-        progress: notified after each transaction, and at the end.
+        progress: fires after each transaction, and at the end.
     """
 
     def __init__(self, channel: Channel, plan_id: str, subject: Subject, plan: Plan) -> None:
@@ -114,7 +92,7 @@ class Job:
         self.last_revision = 0
         self.receipt: Receipt | None = None
         self.changed_s = channel.reactor.seconds()
-        self.progress = Signal()
+        self.progress = DeferredGroup[None]()
         self._transactions_left = len(plan.parts)
         self._stop_reason: str | None = None  # once it has been told to stop
         self._running: Deferred[None] | None = None
@@ -161,7 +139,7 @@ class Job:
         self.receipt = application.receipt
         self.state = State.STOPPED if self._transactions_left else State.DONE
         on_ended(self)
-        self.progress.notify()
+        self.progress.fire(None)
 
     async def _apply(self, application: Application) -> None:
         try:
@@ -172,7 +150,7 @@ class Job:
                     if self._transactions_left and self._stop_reason is not None:
                         self.problem = self._stop_reason
                         return
-                    self.progress.notify()
+                    self.progress.fire(None)
         except KVError as error:
             self.is_uncertain = isinstance(error, UncertainError)
             self.problem = await describe_failure(self._channel, error)

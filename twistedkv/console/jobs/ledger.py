@@ -158,7 +158,7 @@ class Ledger:
         self._refuse_plans()
         for job in self.running():
             while job.state is State.RUNNING:
-                await job.progress.wait()
+                await job.progress.add()
         for job_id in list(self._entries):
             self._drop_job(job_id)
 

@@ -40,7 +40,7 @@ async def follow(session: Session, job: Job) -> AsyncGenerator[object, None]:
         done = job.done
         yield _describe(session, job)
         if job.state is State.RUNNING and job.done == done:
-            await job.progress.wait()
+            await job.progress.add()
     yield _describe(session, job)
 
 

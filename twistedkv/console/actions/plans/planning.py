@@ -14,12 +14,13 @@ from twistedkv.client.kv.history import oldest_revision
 from twistedkv.console.actions.plans.following import follow
 from twistedkv.console.actions.plans.previews import describe_plan
 from twistedkv.console.encoding import parameter_of
-from twistedkv.console.jobs.job import Signal, Subject
+from twistedkv.console.jobs.job import Subject
 from twistedkv.console.jobs.resources import Claim
 from twistedkv.console.sessions import Session
 from twistedkv.errors import CompactedError, KVError, RPCError
 from twistedkv.keyspace.plans.plan import ENTRY_BYTES, Action, Change, Plan
 from twistedkv.keyspace.plans.planner import Leases, Planner, PlanTooLargeError
+from twistedkv.waiting.deferreds import DeferredGroup
 
 _PAUSE_S: Final = 0.005  # now and then, so that a member has time for other clients
 _BACKUPS: Final = "Older values can be fetched from a backup: see `tkv snapshot list` and `tkv snapshot restore`"
@@ -65,7 +66,7 @@ class Planning:
         self._receipt_bytes = 0  # that its job will need
         self._progress: object = None  # that the page has not got yet
         self._outcome: dict[str, Any] | Failure | None = None
-        self._news = Signal()
+        self._news = DeferredGroup[None]()
 
     async def lines(
         self, subject: Subject, make: Callable[[Planner], Awaitable[Plan]], past: Past | None = None
@@ -80,7 +81,7 @@ class Planning:
             while self._outcome is None:
                 progress, self._progress = self._progress, None
                 if progress is None:
-                    await self._news.wait()
+                    await self._news.add()
                 else:
                     yield progress
         finally:
@@ -149,8 +150,8 @@ class Planning:
 
     def _report(self, done: int, total: int) -> None:
         self._progress = {"done": done, "of": total, "isReading": True}
-        self._news.notify()
+        self._news.fire(None)
 
     def _finish(self, outcome: dict[str, Any] | Failure) -> None:
         self._outcome = outcome
-        self._news.notify()
+        self._news.fire(None)
