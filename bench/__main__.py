@@ -13,25 +13,21 @@ from __future__ import annotations
 
 import argparse
 import asyncio
-import os
-import platform
 import subprocess
 import sys
 import tempfile
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
-from importlib import metadata
 from itertools import groupby, product
 from pathlib import Path
 
-import twistedkv
 from bench.etcd import TwoPortEtcdProcess
 from bench.load import Job, Result, allow_open_files, run_in_process
-from bench.report import Figures, chart, tables
+from bench.report import Figures, machine, tables
 from tests.support.clients.library import client_of
 from tests.support.clients.users import PASSWORD, enable_users
-from tests.support.etcd import REFERENCE, V3_7
+from tests.support.etcd import REFERENCE
 from tests.support.servers.cluster import ClusterOfProcesses
 from tests.support.servers.processes import EtcdProcess, ServerProcess, TwistedkvProcess
 from tests.support.servers.shared import V2_OPTIONS
@@ -296,15 +292,11 @@ async def _enable_users(server: ServerProcess) -> str:
 
 def describe(bench: Bench, names: Sequence[str], keys: int, plaintext: bool, members: int) -> str:
     """Describe the machine, the versions and the memory use."""
-    memory = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES") / 2**30
     busy = [each.client_cpu_s / each.seconds for each in bench.figures.values() if each.seconds]
-    etcd = f"{V3_7} (for the v2 API {REFERENCE})"
-    versions = {"etcd": etcd, "twistedkv": twistedkv.__version__}
     sizes = ", ".join(f"{name} {bench.rss_bytes[name] / 2**20:,.0f} MiB" for name in names)
     return "\n".join(
         [
-            f"{', '.join(f'{name} {versions[name]}' for name in names)}; Python {platform.python_version()}, "
-            f"Twisted {metadata.version('twisted')}; {os.cpu_count()} cores, {memory:.0f} GiB; "
+            f"{machine()}; etcd {REFERENCE} for the v2 API; "
             f"{members} member{'s' if members > 1 else ''} of each, "
             f"{'plaintext' if plaintext else 'mutual TLS'}, values of {VALUE_BYTES} bytes, "
             "linearizable reads (v2 gets without quorum, as is their default), every write synced to disk. "
@@ -326,13 +318,10 @@ def main(arguments: list[str]) -> int:
     parser.add_argument("--keys", type=int, default=20_000, help="to fill in first")
     parser.add_argument("--plaintext", action="store_true", help="without TLS")
     parser.add_argument("--members", type=int, default=1, help="of each server's cluster")
-    parser.add_argument("--chart", type=Path, help="draw the rates into this SVG file; needs both servers")
     chosen = parser.parse_args(arguments)
     wanted, servers = chosen.rows.split(","), chosen.servers.split(",")
     for name in [*(set(wanted) - set(names)), *(set(servers) - set(_SERVERS))]:
         parser.error(f"there is no {name!r}; rows: {', '.join(names)}; servers: {', '.join(_SERVERS)}")
-    if chosen.chart and set(servers) != set(_SERVERS):
-        parser.error("--chart needs both servers")
     rows = [row for row in ROWS if row.name in wanted]
     allow_open_files(_OPEN_FILES)
     members = chosen.members
@@ -341,8 +330,6 @@ def main(arguments: list[str]) -> int:
     description = describe(bench, servers, chosen.keys, chosen.plaintext, members)
     results = {row.title: {name: bench.figures[name, row.name] for name in servers} for row in rows}
     sys.stdout.write(f"{tables(results)}\n\n{description}\n")
-    if chosen.chart:
-        chosen.chart.write_text(chart(results))
     return 0
 
 

@@ -1,13 +1,16 @@
-"""The results of the benchmark as Markdown tables, and as a chart."""
+"""The results of the benchmark as Markdown tables."""
 
 from __future__ import annotations
 
-import math
+import os
+import platform
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
-from html import escape
+from importlib import metadata
 
+import twistedkv
 from bench.load import Result
+from tests.support.etcd import V3_7
 
 
 @dataclass(slots=True)
@@ -59,31 +62,13 @@ def tables(results: Results) -> str:
     return f"{markdown([loads, *rates, *cpu])}\n\n{markdown([loads, *median, *slowest])}"
 
 
-def chart(results: Results) -> str:
-    """An SVG image with a bar for each load: the rate of twistedkv as a multiple of etcd's."""
-    ratios = {title: _ratio(servers) for title, servers in results.items()}
-    width, left, top, row = 860, 400, 64, 22
-    bottom = top + row * len(ratios)
-    longest = math.ceil(max(ratios.values()))
-    unit = (width - left - 50) / longest
-    parts = [
-        f'<svg xmlns="http://www.w3.org/2000/svg" width="{width}" height="{bottom + 16}" font-family="sans-serif" '
-        'font-size="13" fill="#1c2526">',
-        '<rect width="100%" height="100%" fill="white"/>',
-        '<text x="16" y="26" font-size="16">Rate of twistedkv as a multiple of the rate of etcd</text>',
-    ]
-    for number, (title, ratio) in enumerate(ratios.items()):
-        y, colour = top + number * row, "#0f766e" if ratio >= 1 else "#b45309"
-        parts += [
-            f'<text x="{left - 10}" y="{y + 15}" text-anchor="end">{escape(title)}</text>',
-            f'<rect x="{left}" y="{y + 3}" width="{ratio * unit:.0f}" height="{row - 6}" fill="{colour}"/>',
-            f'<text x="{left + max(ratio, 1) * unit + 6:.0f}" y="{y + 15}">{ratio:.2f}</text>',
-        ]
-    parts += [
-        f'<path d="M{left + unit:.0f} {top - 6}V{bottom + 4}" stroke="#1c2526" stroke-dasharray="4 3"/>',
-        f'<text x="{left + unit:.0f}" y="{top - 12}" text-anchor="middle">etcd = 1</text>',
-    ]
-    return "\n".join([*parts, "</svg>\n"])
+def machine() -> str:
+    """The versions and the machine that a benchmark has used."""
+    memory = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES") / 2**30
+    return (
+        f"etcd {V3_7}, twistedkv {twistedkv.__version__}, Python {platform.python_version()}, "
+        f"Twisted {metadata.version('twisted')}; {os.cpu_count()} cores, {memory:.0f} GiB"
+    )
 
 
 def _ratio(servers: Mapping[str, Figures]) -> float:

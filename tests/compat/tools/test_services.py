@@ -6,7 +6,7 @@ import subprocess
 from typing import Any
 
 from tests.support.clients.twistedkvctl import CommandCase
-from tests.support.etcd.resolver import resolver_binary
+from tests.support.etcd.clients import resolver_binary
 from tests.support.servers.cluster import until
 from tests.support.servers.processes import HANG_S, Etcd37Process, TwistedkvProcess
 from tests.support.servicespage import ServicesPageCase

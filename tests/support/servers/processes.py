@@ -137,6 +137,7 @@ class ServerProcess:
     working_directory = ROOT
     host = "127.0.0.1"  # of the client URL
     health_path = "/health"  # answers 200 when the server is ready
+    demands_certificate = True  # of clients, if it has TLS
 
     def __init__(
         self,
@@ -358,6 +359,7 @@ class ServerProcess:
         ]
         if self.tls:
             options += ["--cert-file", str(self.tls.server_cert), "--key-file", str(self.tls.server_key)]
+        if self.tls and self.demands_certificate:
             options += ["--trusted-ca-file", str(self.tls.ca), "--client-cert-auth"]
         if self.peer_tls:
             options += ["--peer-cert-file", str(self.peer_tls.server_cert)]

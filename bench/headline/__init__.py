@@ -1,0 +1,1 @@
+"""The headline figures: long runs, with load generators that are not ours."""

@@ -1,0 +1,167 @@
+"""Two load generators from other projects: nghttp2's ``h2load``, and etcd's ``benchmark``."""
+
+from __future__ import annotations
+
+import re
+import subprocess
+from dataclasses import dataclass
+from enum import Enum
+from pathlib import Path
+from typing import Final, Protocol
+
+from tests.support.etcd.clients import benchmark_binary
+from tests.support.programs import require
+from tests.support.servers.processes import HANG_S, ServerProcess
+from twistedkv.pb.rpc_pb2 import PutRequest, RangeRequest
+from twistedkv.protocols.grpc.framing import frame_message
+
+KEY: Final = b"bench/key"  # is written before each run
+VALUE: Final = bytes(range(256))
+KEY_SPACE: Final = 100_000  # of the puts of ``benchmark``
+
+_FIRST_REQUESTS: Final = 200  # for each request in flight, to find out how many a run needs
+_MOST_FIRST_REQUESTS: Final = 10_000
+_MARGIN: Final = 1.15  # so that a run that is a little faster than the one before is still long enough
+
+
+class Method(Enum):
+    """The gRPC methods that are measured."""
+
+    PUT = "Put"
+    RANGE = "Range"
+
+
+@dataclass(frozen=True, slots=True)
+class Load:
+    """What a generator sends."""
+
+    method: Method
+    connections: int
+    streams: int  # requests in flight on each connection
+
+    @property
+    def name(self) -> str:
+        """On the command line."""
+        return f"{self.method.value.lower()}-{self.connections}x{self.streams}"
+
+    @property
+    def title(self) -> str:
+        """In tables."""
+        if self.connections * self.streams == 1:
+            return f"{self.method.value}, one sequential client"
+        return f"{self.method.value}, {self.connections} connections x {self.streams}"
+
+
+@dataclass(frozen=True, slots=True)
+class Sent:
+    """What a generator reports."""
+
+    requests: int  # that have succeeded
+    seconds: float
+    p99_ms: float | None = None
+
+
+class LoadFailed(Exception):
+    """A request has failed, or the generator has."""
+
+
+class Generator(Protocol):
+    """A program that sends requests."""
+
+    name: str
+    has_certificate: bool  # it can present a client's certificate
+
+    def send(self, server: ServerProcess, load: Load, seconds: float, rate: float | None) -> Sent:
+        """Send requests for about so many seconds.
+
+        Args:
+            rate: of an earlier run. Without one, a generator that cannot stop by the clock sends only a few requests.
+        """
+
+
+class H2load:
+    """Sends the same request again and again, and needs little CPU time for that."""
+
+    name = "h2load"
+    has_certificate = False
+
+    def send(self, server: ServerProcess, load: Load, seconds: float, rate: float | None) -> Sent:
+        request = PutRequest(key=KEY, value=VALUE) if load.method is Method.PUT else RangeRequest(key=KEY)
+        body = server.directory / "request"
+        body.write_bytes(frame_message(request.SerializeToString()))
+        report = _output(
+            seconds,
+            require("h2load", package="nghttp2-client"),
+            f"--duration={round(seconds * 1000)}ms",
+            f"--clients={load.connections}",
+            f"--max-concurrent-streams={load.streams}",
+            f"--data={body}",
+            "--header=content-type: application/grpc",
+            "--header=te: trailers",
+            f"{server.endpoint}/etcdserverpb.KV/{load.method.value}",
+        )
+        return read_h2load(report, load, seconds)
+
+
+class EtcdBenchmark:
+    """Uses etcd's client, as real programs do. That can take more CPU time than the server does."""
+
+    name = "benchmark"
+    has_certificate = True
+
+    def send(self, server: ServerProcess, load: Load, seconds: float, rate: float | None) -> Sent:
+        assert server.tls is not None
+        in_flight = load.connections * load.streams
+        first = min(_FIRST_REQUESTS * in_flight, _MOST_FIRST_REQUESTS)
+        total = first if rate is None else round(rate * seconds * _MARGIN)
+        if load.method is Method.PUT:
+            command = ["put", f"--key-space-size={KEY_SPACE}", f"--val-size={len(VALUE)}"]
+        else:
+            command = ["range", KEY.decode()]
+        report = _output(
+            seconds,
+            benchmark_binary(),
+            *command,
+            f"--total={total}",
+            f"--conns={load.connections}",
+            f"--clients={in_flight}",
+            f"--endpoints={server.endpoint}",
+            f"--cacert={server.tls.ca}",
+            f"--cert={server.tls.client_cert}",
+            f"--key={server.tls.client_key}",
+            "--precise",
+        )
+        return read_benchmark(report, total)
+
+
+def read_h2load(report: str, load: Load, seconds: float) -> Sent:
+    """Read the report of h2load. It takes a gRPC error for a success, but such a response has no message."""
+    requests = int(_found(r"(\d+) succeeded, 0 failed, 0 errored, 0 timeout", report))
+    data_bytes = int(_found(r"\((\d+)\) data", report))
+    least_bytes = len(frame_message(VALUE if load.method is Method.RANGE else b""))
+    if not requests or data_bytes < requests * least_bytes:
+        raise LoadFailed(f"the responses are too short:\n{report}")
+    return Sent(requests, seconds)
+
+
+def read_benchmark(report: str, total: int) -> Sent:
+    """Read the report of ``benchmark``, which ends successfully even if requests have failed."""
+    if "Error distribution" in report:
+        raise LoadFailed(report)
+    seconds = float(_found(r"Total:\s+(\S+) secs", report))
+    slowest = re.search(r"99% in (\S+) secs", report)  # is missing after fewer than 100 requests
+    return Sent(total, seconds, float(slowest[1]) * 1000 if slowest else None)
+
+
+def _found(pattern: str, report: str) -> str:
+    match = re.search(pattern, report)
+    if match is None:
+        raise LoadFailed(f"expected {pattern!r} in this report:\n{report}")
+    return match[1]
+
+
+def _output(seconds: float, *command: str | Path) -> str:
+    done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=5 * seconds + HANG_S)
+    if done.returncode:
+        raise LoadFailed(f"{command[0]} ended with status {done.returncode}:\n{done.stdout}{done.stderr[-2000:]}")
+    return done.stdout
