@@ -188,6 +188,7 @@ class FakeGrpc:
         self.peer = peer
         self.closing = False
         self.held = False
+        self.owes_ack = False
         self.idle = True
         self.due_s: float | None = inf  # what keep_alive returns
         self.received = b""
@@ -206,6 +207,8 @@ class FakeGrpc:
             self.idle = False
         if b"wait" in data:
             self.held = True
+        if b"ping" in data:
+            self.owes_ack = True
         if b"quit" in data:
             self.closing = True
         if b"crash" in data:
@@ -229,6 +232,12 @@ class FakeGrpc:
         if b"crash-late" in output:
             raise RuntimeError("crash in take_output")
         return output
+
+    def send_owed_ack(self) -> None:
+        if self.owes_ack:
+            self.owes_ack = False
+            self._output += b"<ack>"
+            self.on_output()
 
     def pause_output(self) -> None:
         self.log.append("pause")

@@ -110,6 +110,8 @@ class AcceptedConnection(Protocol):
                 self._timers.watch_deadlines()
                 if grpc.request_bytes > UNCOUNTED_BYTES:
                     self._port.request_memory.count(self)
+            if grpc.owes_ack:
+                self._timers.owe_ack(self)
             if grpc.held:
                 self.transport.pauseProducing()
                 self._timers.hold(self)
@@ -164,6 +166,7 @@ class AcceptedConnection(Protocol):
         grpc = self._grpc
         assert grpc is not None
         grpc.resume(self._seconds())
+        grpc.send_owed_ack()
         self._write_batch.mark(self)
         if grpc.held:
             self._timers.hold(self)
@@ -261,6 +264,11 @@ class AcceptedConnection(Protocol):
             return False
         grpc.expire(now_s)
         return self._port.stopping or not grpc.idle
+
+    def send_owed_ack(self) -> None:
+        """Answer a ping that no output has followed."""
+        assert self._grpc is not None
+        self._grpc.send_owed_ack()
 
     def keep_alive(self, now_s: float) -> float:
         """Ping a silent client, or disconnect it if it did not answer; returns when to check again."""

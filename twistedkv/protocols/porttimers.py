@@ -1,4 +1,4 @@
-"""The timers of a port's HTTP/2 connections: deadlines of calls, clients that must wait, and keepalive pings.
+"""The timers of a port's HTTP/2 connections: deadlines of calls, clients that must wait, and pings.
 
 All connections share one timer of each kind, which is only set while a connection needs it.
 """
@@ -15,6 +15,7 @@ from twistedkv.protocols.sockets.sweep import Abortable, sweep
 from twistedkv.protocols.sockets.writebatch import WriteBatch
 
 TICK_S: Final = 0.05  # how often deadlines are checked
+ACK_DELAY_S: Final = 0.02  # how long the answer to a ping for the bandwidth waits for other output, at most
 KEEPALIVE_TICK_S: Final = 1.0  # minimum time between keepalive checks
 
 
@@ -26,6 +27,9 @@ class Timed(Abortable, Protocol):
 
     def resume(self) -> None:
         """Process the data that was held back."""
+
+    def send_owed_ack(self) -> None:
+        """Answer a ping that no output has followed."""
 
     def keep_alive(self, now_s: float) -> float:
         """Ping a silent client, or disconnect it if it did not answer; returns when to check again."""
@@ -43,7 +47,9 @@ class PortTimers:
         self._write_batch = write_batch
         self.connections: dict[Timed, None] = {}
         self._held: dict[Timed, None] = {}  # not read until the next window
+        self._owing: dict[Timed, None] = {}  # may owe the answer to a ping
         self._ticking: IDelayedCall | None = None
+        self._acking: IDelayedCall | None = None
         self._resuming: IDelayedCall | None = None
         self._keepalive: IDelayedCall | None = None
 
@@ -55,6 +61,7 @@ class PortTimers:
         """Forget a connection that was closed."""
         self.connections.pop(connection, None)
         self._held.pop(connection, None)
+        self._owing.pop(connection, None)
 
     def watch_deadlines(self) -> None:
         """Check deadlines regularly while calls are open."""
@@ -70,6 +77,12 @@ class PortTimers:
         if self._resuming is None:
             self._resuming = self._clock.callLater(WINDOW_S, self._resume_held)
 
+    def owe_ack(self, connection: Timed) -> None:
+        """Have a ping answered soon, even if the connection has no other output."""
+        self._owing[connection] = None
+        if self._acking is None:
+            self._acking = self._clock.callLater(ACK_DELAY_S, self._send_acks)
+
     def watch_keepalive(self, due_s: float) -> None:
         """Check for silent clients at ``due_s``, unless an earlier check is scheduled.
 
@@ -82,10 +95,10 @@ class PortTimers:
 
     def stop(self) -> None:
         """Cancel all timers."""
-        for timer in (self._ticking, self._keepalive, self._resuming):
+        for timer in (self._ticking, self._keepalive, self._resuming, self._acking):
             if timer is not None:
                 timer.cancel()
-        self._ticking = self._keepalive = self._resuming = None
+        self._ticking = self._keepalive = self._resuming = self._acking = None
 
     def _tick(self) -> None:
         self._ticking = None
@@ -103,6 +116,12 @@ class PortTimers:
         held, self._held = self._held, {}
         with self._write_batch:
             sweep(held, lambda connection: connection.resume())
+
+    def _send_acks(self) -> None:
+        self._acking = None
+        owing, self._owing = self._owing, {}
+        with self._write_batch:
+            sweep(owing, lambda connection: connection.send_owed_ack())
 
     def _keep_alive(self) -> None:
         self._keepalive = None

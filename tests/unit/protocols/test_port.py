@@ -4,16 +4,14 @@ from __future__ import annotations
 
 import os
 from dataclasses import replace
-from math import inf
 from pathlib import Path
 from typing import Any
 
 from twisted.internet.interfaces import IProtocol
-from twisted.internet.testing import MemoryReactorClock
-from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.fakes import FakeGrpc, Recorder, Wire
 from tests.support.pki import ensure_certificates
+from tests.support.portcase import PortCase
 from tests.support.revocation import revocation_list
 from twistedkv.api.http.site import HTTPSite
 from twistedkv.protocols.http2.limits import WINDOW_S
@@ -22,11 +20,9 @@ from twistedkv.protocols.port import (
     PREFACE,
     SILENCE_TIMEOUT_S,
     STOP_TIMEOUT_S,
-    HTTPPort,
 )
 from twistedkv.protocols.porttimers import KEEPALIVE_TICK_S, TICK_S
 from twistedkv.protocols.rpc import Peer
-from twistedkv.protocols.sockets.writebatch import WriteBatch
 from twistedkv.protocols.tls.contexts import TLSConfig
 from twistedkv.protocols.tls.layer import ClientContext, HandshakeLimiter, ServerContext, TLSTransport
 from twistedkv.protocols.tls.revocation import INTERVAL_S
@@ -39,36 +35,6 @@ class Draining(Recorder):
         assert self.transport is not None
         self.transport.write(b"bye")
         self.transport.loseConnection()
-
-
-class PortCase(SynchronousTestCase):
-    def setUp(self) -> None:
-        self.reactor = MemoryReactorClock()
-        self.write_batch = WriteBatch(self.reactor)
-        self.grpc: list[FakeGrpc] = []
-        self.http1: list[Recorder] = []
-        self.peers: list[Peer] = []
-        self.http1_kind: type[Recorder] = Recorder
-        self.port = HTTPPort(self.reactor, self.make_grpc, self.make_http1, self.write_batch)
-        self.client = Recorder()
-
-    def make_grpc(self, peer: Peer) -> FakeGrpc:
-        self.grpc.append(FakeGrpc(peer))
-        return self.grpc[-1]
-
-    def make_http1(self, peer: Peer) -> Any:
-        self.peers.append(peer)
-        self.http1.append(self.http1_kind())
-        return self.http1[-1]
-
-    def connect(self, client: Recorder | None = None, cut: int = 65536) -> Wire:
-        wire = Wire(self.reactor, client or self.client, self.port.build(None), cut)
-        wire.pump()
-        return wire
-
-    def say(self, wire: Wire, data: bytes) -> None:
-        wire.client.write(data)
-        wire.pump()
 
 
 class OpeningTests(PortCase):
@@ -463,83 +429,6 @@ class ReplacementTests(PortCase):
         self.say(silent, PREFACE)
         self.say(self.connect(), PREFACE)
         self.assertEqual((len(self.grpc), len(new)), (1, 2))
-
-
-class KeepaliveTests(PortCase):
-    """The keepalive timer that all connections share."""
-
-    def open(self, due_s: float | None) -> tuple[Recorder, FakeGrpc]:
-        client, port_factory = Recorder(), self.port.grpc_factory
-
-        def make(peer: Peer) -> FakeGrpc:
-            grpc = self.make_grpc(peer)
-            grpc.due_s = due_s
-            return grpc
-
-        self.port.grpc_factory = make
-        wire = self.connect(client)
-        self.say(wire, PREFACE)
-        self.port.grpc_factory = port_factory
-        self.addCleanup(wire.pump)
-        self.wires.append(wire)
-        return client, self.grpc[-1]
-
-    def setUp(self) -> None:
-        super().setUp()
-        self.wires: list[Wire] = []
-
-    def asked(self, grpc: FakeGrpc) -> list[str]:
-        return [line for line in grpc.log if line.startswith("keep_alive")]
-
-    def test_one_timer_serves_all(self) -> None:
-        """There is one timer for all connections; all are checked when the first one is due."""
-        opened = [self.open(due_s)[1] for due_s in (100.0, 200.0, 300.0)]
-        self.assertEqual([call.getTime() for call in self.reactor.getDelayedCalls()], [100.0])
-        opened[0].due_s = 250.0
-        self.reactor.advance(100)
-        self.assertEqual([self.asked(grpc)[1:] for grpc in opened], [["keep_alive 100.00"]] * 3)
-        self.assertEqual([call.getTime() for call in self.reactor.getDelayedCalls()], [200.0])
-
-    def test_timer_is_coarse(self) -> None:
-        """Connections that are due at almost the same time are checked together."""
-        self.open(0.001)
-        self.assertEqual([call.getTime() for call in self.reactor.getDelayedCalls()], [KEEPALIVE_TICK_S])
-
-    def test_without_keepalive_there_is_no_timer(self) -> None:
-        """Without keepalive there is no timer."""
-        self.open(inf)
-        self.assertEqual(self.reactor.getDelayedCalls(), [])
-
-    def test_timer_ends_with_the_connections(self) -> None:
-        """Without connections the timer is not set again."""
-        self.open(10.0)
-        self.wires[0].client.abortConnection()
-        self.wires[0].pump()
-        self.reactor.advance(10)
-        self.assertEqual(self.reactor.getDelayedCalls(), [])
-
-    def test_dead_client_is_cut_off(self) -> None:
-        """A client that does not answer a ping is disconnected at once; others stay."""
-        dead, grpc = self.open(10.0)
-        living, other = self.open(10.0)
-        self.wires[0].server.room = 0
-        with self.write_batch:
-            grpc.answer(b"never read")
-        grpc.due_s, other.due_s = None, 20.0
-        self.reactor.advance(10)
-        for wire in self.wires:
-            wire.pump()
-        self.assertEqual((len(dead.lost), living.lost), (1, []))
-        self.assertEqual(grpc.log[-1], "lost")
-        self.assertEqual(list(self.port.timers.connections), [self.wires[1].server.protocol._inner])
-
-    def test_stop_leaves_no_timer(self) -> None:
-        """Stopping the port cancels the timer."""
-        self.open(10.0)
-        stopped = self.port.stop()
-        self.wires[0].pump()
-        self.successResultOf(stopped)
-        self.assertEqual(self.reactor.getDelayedCalls(), [])
 
 
 class StopTests(PortCase):

@@ -1,9 +1,9 @@
 """The server side of a gRPC connection: turns requests into calls, and replies into frames. No I/O.
 
-There is a fast path for the usual request: a HEADERS frame with known headers, followed in the same read by a DATA
-frame with a single message. ``_take_whole`` handles both frames in one step, and creates no object except a
-:class:`GrpcCall`. If the flow control windows allow it, the reply is also written in one step. All other requests are
-handled frame by frame in :class:`ServerConnection`.
+There is a fast path for the usual request: one HEADERS frame, and one DATA frame with a single message. Frames of other
+requests may come between them. ``_take_whole`` handles such frames in one loop, and creates no object except a
+:class:`GrpcCall`. If the flow control windows allow it, the reply is written in one step. All other frames are handled
+one by one in :class:`ServerConnection`.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from twistedkv.protocols.http2.limits import CALL_BYTES, STREAM_POINTS, Limits, 
 from twistedkv.protocols.http2.server import ServerConnection
 from twistedkv.protocols.http2.streams import Stream
 from twistedkv.protocols.parts import COPIED_BYTES
-from twistedkv.protocols.rpc import Call, CallObserver, MethodTable, Peer
+from twistedkv.protocols.rpc import Call, CallObserver, MethodTable, Peer, ServerMethod
 from twistedkv.protocols.status import DEADLINE_EXCEEDED_TEXT, LogFailure, status_of
 
 _REQUESTS: Final = 256  # parsed requests cached per connection
@@ -39,7 +39,6 @@ _RESPONSE_DROPPED: Final = (
 
 _WHOLE_PACK: Final = WHOLE.pack
 _WHOLE_UNPACK: Final = WHOLE.unpack_from
-_HEAD_UNPACK: Final = HEAD.unpack_from
 _WORD_PACK: Final = WORD.pack
 
 _OK_BLOCK: Final = trailers(0, "")
@@ -49,22 +48,27 @@ _OK_START: Final = HEAD.pack(len(_OK_BLOCK) << 8 | frames.HEADERS, END_HEADERS |
 class GrpcCall(Call, Stream):
     """One RPC over HTTP/2. It is both the call that the handler sees and the connection's stream."""
 
-    __slots__ = ("connection", "request", "stream_id")
+    # What every call uses. The other attributes have defaults in the class, so that most calls need no dictionary.
+    __slots__ = ("_headed", "connection", "reader", "remote_closed", "request", "stream_id")
 
-    connection: GrpcServerConnection
-    request: Request
-    stream_id: int
-
-    remote_closed = True  # correct for the fast path; otherwise set from the HEADERS frame
     deadline_s: float = inf
-    _headed = False  # the response's headers were sent
-    _reader: MessageReader | None = None  # None on the fast path
-    _held_bytes = 0  # size of the data buffered in _reader
+    _held_bytes = 0  # size of the data buffered in the reader
     _body_bytes = 0  # total size received, to compare with content-length
     _handed = False  # the request message is complete
     _half_closed = False  # on_half_close was called
     _paused = False
     _delivering = False
+
+    def __init__(
+        self, connection: GrpcServerConnection, stream_id: int, request: Request, method: ServerMethod, peer: Peer
+    ) -> None:
+        Call.__init__(self, method, request.head, peer)
+        self.connection = connection
+        self.stream_id = stream_id
+        self.request = request
+        self.remote_closed = False
+        self.reader: MessageReader | None = None  # None as long as the fast path is enough
+        self._headed = False  # the response's headers were sent
 
     # --- called by the handler ----------------------------------------------------------------------
 
@@ -102,7 +106,7 @@ class GrpcCall(Call, Stream):
             del connection.streams[stream_id]
             if not connection.quiet:
                 connection.signal()
-            if self._reader is not None:
+            if self.reader is not None:
                 self._release()
             if connection.observer is not None:
                 connection.observer.handled(self, 0)
@@ -179,23 +183,23 @@ class GrpcCall(Call, Stream):
 
     def resume(self) -> None:
         self._paused = False
-        if self._reader is not None and not (self.done or self._delivering):
-            self._deliver(self._reader)
+        if self.reader is not None and not (self.done or self._delivering):
+            self._deliver(self.reader)
 
     # --- called by the connection -------------------------------------------------------------------
 
     def begin(self) -> None:
         """Start the handler if the client sends a stream; otherwise wait for the request message."""
-        self._reader = MessageReader(self.connection.max_message_bytes, self.request.gzip)
+        self._begin_reading()
         if not self.request.whole:
             self._run(self.method.handler, self)
         if self.remote_closed and not self.done:
             self.data_received(b"")
 
     def data_received(self, data: bytes) -> None:
-        reader = self._reader
-        if self.done or reader is None:
-            return  # the call has already ended; give no flow control credit
+        if self.done:
+            return  # give no flow control credit
+        reader = self._begin_reading() if self.reader is None else self.reader
         length = self.request.content_length
         if length is not None:
             self._body_bytes += len(data)
@@ -239,6 +243,10 @@ class GrpcCall(Call, Stream):
 
     # --- private ------------------------------------------------------------------------------------
 
+    def _begin_reading(self) -> MessageReader:
+        self.reader = MessageReader(self.connection.max_message_bytes, self.request.gzip)
+        return self.reader
+
     def _run(self, callback: Callable[..., None], *args: object) -> None:
         try:
             callback(*args)
@@ -271,7 +279,7 @@ class GrpcCall(Call, Stream):
             connection.observer.handled(self, code)
 
     def _release(self) -> None:
-        self._reader = None
+        self.reader = None
         self._account(0)
 
     def _account(self, held_bytes: int) -> None:
@@ -436,65 +444,69 @@ class GrpcServerConnection(ServerConnection[Request]):
 
     def _take_whole(self, data: bytes, at: int, end: int) -> int:
         streams = self.streams
-        memo = self._memo
         limits = self.limits
-        quick_bytes = self._quick_bytes
-        peer = self._peer
-        arrived = 0
-        while end - at > frames.HEAD_BYTES:
-            word, flags, stream_id = _HEAD_UNPACK(data, at)
-            body = at + frames.HEAD_BYTES + (word >> 8)
-            if word & 0xFF != frames.HEADERS or flags != END_HEADERS or body + WHOLE.size > end:
+        observer = self.observer
+        arrived = incomplete = 0
+        while end - at >= WHOLE.size:
+            word, flags, stream_id, packed, size = _WHOLE_UNPACK(data, at)
+            stop = at + frames.HEAD_BYTES + (word >> 8)
+            if stop > end:
                 break
-            data_word, data_flags, data_id, packed, size = _WHOLE_UNPACK(data, body)
-            stop = body + WHOLE.size + size
-            if (
-                data_word != (size + PREFIX_BYTES) << 8  # not a DATA frame with exactly this message
-                or data_flags != END_STREAM
-                or data_id != stream_id
-                or packed
-                or stop > end
-                or size > quick_bytes
-                or not self._last_id < stream_id <= self._final_id
-                or not stream_id & 1
-                or len(streams) >= limits.concurrent_streams
-                or self.flow.unsent_bytes > limits.unsent_bytes
-                or body - at > frames.DEFAULT_FRAME_BYTES + frames.HEAD_BYTES
-            ):
-                break
-            self._last_id = stream_id
-            block = data[at + frames.HEAD_BYTES : body]
-            request = memo.get(block)
-            if request is None:
+            if word & 0xFF == frames.HEADERS:
+                if (
+                    flags != END_HEADERS
+                    or not self._last_id < stream_id <= self._final_id
+                    or not stream_id & 1
+                    or len(streams) >= limits.concurrent_streams
+                    or self.flow.unsent_bytes > limits.unsent_bytes
+                    or word >> 8 > frames.DEFAULT_FRAME_BYTES
+                ):
+                    break
+                self._last_id = stream_id
+                block = data[at + frames.HEAD_BYTES : stop]
+                at = stop
                 try:
-                    request = self._head_of(stream_id, block)
+                    request = self._memo.get(block) or self._head_of(stream_id, block)
                 except StreamError as error:
                     self._fail_stream(error)
-                    at = body
                     break
-            method = request.method
-            if method is None or not request.quick:
-                self._open(stream_id, request, False)
-                at = body
-                break
-            arrived += size + PREFIX_BYTES
-            at = stop
-            head = request.head
-            call = GrpcCall(method, head, peer, data[stop - size : stop])
-            call.connection = self
-            call.request = request
-            call.stream_id = stream_id
-            streams[stream_id] = call
-            if head.timeout_s is not None:
-                self._set_deadline(call, head.timeout_s)
-            if self.observer is not None:
-                self.observer.started(call)
-            try:
-                method.handler(call)
-            except Exception as error:
-                call.broke(error)
-            if self.closing:  # the handler has closed the connection
-                return end
+                method = request.method
+                if method is None or not request.quick:
+                    self._open(stream_id, request, False)
+                    break
+                head = request.head
+                call = streams[stream_id] = GrpcCall(self, stream_id, request, method, self._peer)
+                incomplete += 1
+                if head.timeout_s is not None:
+                    self._set_deadline(call, head.timeout_s)
+                if observer is not None:
+                    observer.started(call)
+            else:
+                waiting = streams.get(stream_id)
+                if (
+                    word != (size + PREFIX_BYTES) << 8  # not a DATA frame with exactly one message
+                    or flags != END_STREAM
+                    or packed
+                    or size > self._quick_bytes
+                    or type(waiting) is not GrpcCall
+                    or waiting.reader is not None
+                    or waiting.remote_closed
+                    or waiting.done
+                ):
+                    break
+                at = stop
+                arrived += size + PREFIX_BYTES
+                incomplete -= 1
+                waiting.remote_closed = True
+                waiting.message = data[stop - size : stop]
+                try:
+                    waiting.method.handler(waiting)
+                except Exception as error:
+                    waiting.broke(error)
+                if self.closing:  # the handler has closed the connection
+                    return end
+        if incomplete:
+            self._control_frames.points += incomplete * STREAM_POINTS
         if arrived:
             credit = self._inflow.take(arrived)
             if credit:
@@ -537,10 +549,7 @@ class GrpcServerConnection(ServerConnection[Request]):
             if not ended:
                 self._send_reset(stream_id, ErrorCode.NO_ERROR)
             return
-        call = GrpcCall(method, head.head, self._peer)
-        call.connection = self
-        call.request = head
-        call.stream_id = stream_id
+        call = GrpcCall(self, stream_id, head, method, self._peer)
         call.remote_closed = ended
         self.streams[stream_id] = call
         if head.head.timeout_s is not None:

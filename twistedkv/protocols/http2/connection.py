@@ -22,6 +22,7 @@ _MEMO_BLOCKS: Final = 256  # decoded header blocks cached per connection
 _MEMO_BLOCK_BYTES: Final = 1024  # longer blocks are not cached
 _RESET_IDS: Final = 256  # streams that we have reset; frames that the peer had already sent on them are ignored
 
+_QUICK_FLAGS: Final = {frames.HEADERS: frames.END_HEADERS, frames.DATA: frames.END_STREAM}  # for _take_whole
 _UNPACK_HEAD: Final = HEAD.unpack_from
 
 H = TypeVar("H")  # parsed headers; defined by the subclass
@@ -214,7 +215,7 @@ class Connection(Generic[H]):
                 break
             word, flags, stream_id = _UNPACK_HEAD(data, at)
             kind = word & 0xFF
-            if kind == frames.HEADERS and flags == frames.END_HEADERS and self._settled and self._block is None:
+            if flags == _QUICK_FLAGS.get(kind) and self._settled and self._block is None:
                 after = self._take_whole(data, at, end)
                 if after > at:
                     at = after

@@ -19,11 +19,20 @@ H = TypeVar("H")  # parsed headers; defined by the subclass
 
 _DRAIN_PING: Final = b"draining"
 _KEEPALIVE_PING: Final = bytes(8)  # as grpc-go's
+_BANDWIDTH_PING: Final = bytes((2, 4, 16, 16, 9, 14, 7, 7))  # grpc-go internal/transport/bdp_estimator.go
+_BANDWIDTH_ACK: Final = frames.ping(_BANDWIDTH_PING, ack=True)
 _DRAIN_TIMEOUT_S: Final = 1.0  # how long to wait for the answer to the ping in go_away
 
 
 class ServerConnection(Connection[H]):
-    """The server side: the peer opens streams, and we respond."""
+    """The server side: the peer opens streams, and we respond.
+
+    To estimate the bandwidth, grpc-go sends a ping whenever it receives data and its last ping is answered. A prompt
+    answer would double the reads and writes of both sides for small requests. So it follows the next output instead.
+
+    Attributes:
+        owes_ack: such a ping is not answered yet. If no output comes soon, call :meth:`send_owed_ack`.
+    """
 
     piece_bytes = PIECE_BYTES
 
@@ -32,6 +41,7 @@ class ServerConnection(Connection[H]):
         self._keepalive = keepalive
         self._ping_limiter = PingLimiter(keepalive.min_time_s) if keepalive.policed else None
         self._pinged_s = -inf  # when we last sent a keepalive ping
+        self.owes_ack = False
         self._greeted = False
         self._last_id = 0  # the last stream that the client opened
         self._draining = False  # go_away was called
@@ -44,9 +54,19 @@ class ServerConnection(Connection[H]):
 
     def take_output(self) -> bytes:
         data = super().take_output()
+        if self.owes_ack and data and not self.closing:
+            self.owes_ack = False
+            data += _BANDWIDTH_ACK
         if self._draining and not self.streams and self._final_id != MAX_STREAM_ID:
             self.closing = True
         return data
+
+    def send_owed_ack(self) -> None:
+        """Answer the client's ping for the bandwidth now, unless that has been done."""
+        if self.owes_ack and not self.closing:
+            self.owes_ack = False
+            self.flow.out.append(_BANDWIDTH_ACK)
+            self.signal()
 
     def go_away(self) -> None:
         """Refuse new streams, let the open ones finish, then set ``closing``.
@@ -89,7 +109,10 @@ class ServerConnection(Connection[H]):
         return due_s
 
     def _on_ping(self, flags: int, payload: bytes) -> None:
-        super()._on_ping(flags, payload)
+        if payload == _BANDWIDTH_PING and not flags & frames.ACK and not self.owes_ack:
+            self.owes_ack = True
+        else:
+            super()._on_ping(flags, payload)
         if flags & frames.ACK:
             if self._draining and payload == _DRAIN_PING:
                 self._finish_drain()

@@ -170,6 +170,52 @@ class CutTests(SynchronousTestCase):
             self.assertEqual([client.answers[stream_id].messages for stream_id in ids], [[put_bytes()]] * 2, place)
 
 
+class InterleavingTests(SynchronousTestCase):
+    """Clients send the frames of concurrent requests in any order, as long as each one's headers come first."""
+
+    @settings(max_examples=60)
+    @given(st.permutations([*range(5)] * 2), st.integers(0, 400))
+    def test_any_order_takes_the_fast_path(self, order: list[int], cut: int) -> None:
+        client = H2Client()
+        client.pump()
+        ids: dict[int, int] = {}
+        for number in order:
+            if number in ids:
+                client.h2.send_data(ids[number], framed(b"request %d" % number), end_stream=True)
+            else:
+                ids[number] = client.open(LATER)
+        data = client.h2.data_to_send()
+        client.raw(data[:cut])
+        client.raw(data[cut:])
+        self.assertEqual([call.reader for call in client.service.calls], [None] * 5)
+        for call in client.service.calls:
+            call.reply(call.message)
+        client.pump()
+        for number, stream_id in ids.items():
+            self.assertEqual(client.answers[stream_id].messages, [b"request %d" % number])
+        self.assertTrue(client.server.idle)
+
+    def test_part_that_looks_like_a_message(self) -> None:
+        """The last frame of a longer message is not taken for a whole one."""
+        client = H2Client()
+        stream_id = client.open(LATER)
+        tail = framed(b"tail")
+        whole = framed(b"head" + tail)
+        client.h2.send_data(stream_id, whole.removesuffix(tail))
+        client.h2.send_data(stream_id, tail, end_stream=True)
+        client.pump()
+        self.assertEqual([call.message for call in client.service.calls], [b"head" + tail])
+
+    def test_second_message_after_the_end(self) -> None:
+        """A repeated DATA frame does not run the handler again."""
+        client = H2Client()
+        stream_id = client.send(LATER, b"x")
+        client.pump()
+        client.server.receive(frames.frame(frames.DATA, frames.END_STREAM, stream_id, framed(b"y")), client.now_s)
+        self.assertEqual([call.message for call in client.service.calls], [b"x"])
+        self.assertEqual(client.server.take_output(), frames.rst_stream(stream_id, frames.ErrorCode.STREAM_CLOSED))
+
+
 class ObserverTests(SynchronousTestCase):
     """Statistics."""
 

@@ -237,3 +237,42 @@ class SilenceTests(SynchronousTestCase):
                 return
             client.server.receive(frames.window_update(0, 1), at_s)
         self.assertLess(max((after - before for before, after in pairwise(heard)), default=0.0), 80.001)
+
+
+class BandwidthPingTests(SynchronousTestCase):
+    """The ping that grpc-go sends after it has received data."""
+
+    PAYLOAD = bytes((2, 4, 16, 16, 9, 14, 7, 7))
+    PING = frames.ping(PAYLOAD)
+    ACK = frames.ping(PAYLOAD, ack=True)
+
+    def setUp(self) -> None:
+        self.client = H2Client()
+        self.client.send(LATER, b"x")
+        self.client.pump()
+        self.server = self.client.server
+        self.server.receive(self.PING, self.client.now_s)
+
+    def test_answer_follows_the_next_response(self) -> None:
+        self.assertEqual(self.server.take_output(), b"")
+        self.client.service.calls[0].reply(b"response")
+        output = self.server.take_output()
+        self.assertIn(b"response", output)
+        self.assertTrue(output.endswith(self.ACK))
+        self.server.send_owed_ack()
+        self.assertEqual(self.server.take_output(), b"")
+
+    def test_answer_without_a_response(self) -> None:
+        self.server.take_output()
+        announced = self.client.announced
+        self.server.send_owed_ack()
+        self.assertEqual(self.client.announced, announced + 1)
+        self.assertEqual(self.server.take_output(), self.ACK)
+
+    def test_each_ping_is_answered(self) -> None:
+        self.server.receive(self.PING, self.client.now_s)
+        self.assertEqual(self.server.take_output(), self.ACK * 2)
+
+    def test_too_many_are_refused(self) -> None:
+        self.server.receive(self.PING * (MAX_STRIKES + 1), self.client.now_s)
+        self.assertTrue(self.server.take_output().endswith(b"too_many_pings"))
