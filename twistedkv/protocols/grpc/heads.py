@@ -152,7 +152,6 @@ def parse_request(stream_id: int, fields: Fields, methods: MethodTable) -> Reque
         if not length.isdigit():
             raise _malformed(stream_id, "content-length is no number")
         request.content_length = int(length[:20])
-        request.quick = False
     return request
 
 

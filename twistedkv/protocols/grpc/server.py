@@ -492,6 +492,7 @@ class GrpcServerConnection(ServerConnection[Request]):
                     or waiting.reader is not None
                     or waiting.remote_closed
                     or waiting.done
+                    or waiting.request.content_length not in (None, size + PREFIX_BYTES)
                 ):
                     break
                 at = stop

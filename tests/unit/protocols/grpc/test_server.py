@@ -174,8 +174,8 @@ class InterleavingTests(SynchronousTestCase):
     """Clients send the frames of concurrent requests in any order, as long as each one's headers come first."""
 
     @settings(max_examples=60)
-    @given(st.permutations([*range(5)] * 2), st.integers(0, 400))
-    def test_any_order_takes_the_fast_path(self, order: list[int], cut: int) -> None:
+    @given(st.permutations([*range(5)] * 2), st.integers(0, 400), st.sampled_from([None, "14"]))
+    def test_any_order_takes_the_fast_path(self, order: list[int], cut: int, length: str | None) -> None:
         client = H2Client()
         client.pump()
         ids: dict[int, int] = {}
@@ -183,7 +183,7 @@ class InterleavingTests(SynchronousTestCase):
             if number in ids:
                 client.h2.send_data(ids[number], framed(b"request %d" % number), end_stream=True)
             else:
-                ids[number] = client.open(LATER)
+                ids[number] = client.open(LATER, content_length=length)
         data = client.h2.data_to_send()
         client.raw(data[:cut])
         client.raw(data[cut:])
