@@ -21,7 +21,7 @@ KEY_SPACE: Final = 100_000  # of the puts of ``benchmark``
 
 _FIRST_REQUESTS: Final = 200  # for each request in flight, to find out how many a run needs
 _MOST_FIRST_REQUESTS: Final = 10_000
-_MARGIN: Final = 1.15  # so that a run that is a little faster than the one before is still long enough
+_MARGIN: Final = 1.25  # so that a run that is a little faster than the one before is still long enough
 
 
 class Method(Enum):
@@ -59,6 +59,11 @@ class Sent:
     requests: int  # that have succeeded
     seconds: float
     p99_ms: float | None = None
+
+    @property
+    def rate(self) -> float:
+        """Requests per second."""
+        return self.requests / self.seconds
 
 
 class LoadFailed(Exception):

@@ -15,7 +15,7 @@ from threading import Event
 from typing import Final
 
 from bench.etcd import TwoPortEtcdProcess
-from bench.headline.generators import KEY, VALUE, Generator, Load, LoadFailed, Method, Sent
+from bench.headline.generators import KEY, VALUE, Generator, Load, LoadFailed, Method
 from bench.large.usage import cpu_s
 from tests.support.clients.v3 import GrpcioClient
 from tests.support.servers.cluster import ClusterOfProcesses
@@ -23,6 +23,7 @@ from tests.support.servers.processes import HANG_S, ServerProcess, TwistedkvProc
 from twistedkv.pb.rpc_pb2 import PutRequest
 from twistedkv.server.persistence.writebehind import DELAY_S
 
+_WARM_UPS: Final = 2  # the first says how many requests the second needs
 _WARM_UP_S: Final = 1.0
 _QUOTA: Final = f"--quota-backend-bytes={8 << 30}"
 _IDLE_WINDOW_S: Final = 0.25
@@ -90,15 +91,15 @@ def run(row: Row, server: Server, seconds: float) -> Run:
     """Put a new cluster under load for at least so many seconds."""
     with _cluster(row, server) as cluster:
         leader = cluster.leader()
-        _put(leader)
         try:
-            sent = row.generator.send(leader, row.load, min(seconds, _WARM_UP_S), None)
-            sent = row.generator.send(leader, row.load, min(seconds, _WARM_UP_S), sent.requests / sent.seconds)
-            while True:
-                measured = _measure(row, cluster, seconds, sent.requests / sent.seconds)
-                if measured.seconds >= seconds:
-                    return measured
-                sent = Sent(round(measured.rate * measured.seconds), measured.seconds)
+            _put(leader)
+            rate = None
+            for _ in range(_WARM_UPS):
+                rate = row.generator.send(leader, row.load, min(seconds, _WARM_UP_S), rate).rate
+            measured = _measure(row, cluster, seconds, rate)
+            while measured.seconds < seconds:  # it has had too few requests
+                measured = _measure(row, cluster, seconds, measured.rate)
+            return measured
         except LoadFailed as error:
             error.add_note(f"{server.name} logged:\n{leader.log_tail()}")
             raise
@@ -118,7 +119,7 @@ def _cluster(row: Row, server: Server) -> Iterator[ClusterOfProcesses]:
             cluster.kill_all()
 
 
-def _measure(row: Row, cluster: ClusterOfProcesses, seconds: float, rate: float) -> Run:
+def _measure(row: Row, cluster: ClusterOfProcesses, seconds: float, rate: float | None) -> Run:
     leader, writes = cluster.leader(), row.load.method is Method.PUT
     revision = _put(leader)
     _wait_until_idle(cluster.members, writes=writes)
@@ -133,7 +134,7 @@ def _measure(row: Row, cluster: ClusterOfProcesses, seconds: float, rate: float)
     if cluster.leader() is not leader:
         raise LoadFailed("the cluster has elected another leader")
     return Run(
-        rate=sent.requests / sent.seconds,
+        rate=sent.rate,
         cpu_us=servers_s * 1e6 / sent.requests,
         generator_share=generator_s / sent.seconds,
         seconds=sent.seconds,
@@ -144,7 +145,10 @@ def _measure(row: Row, cluster: ClusterOfProcesses, seconds: float, rate: float)
 def _put(server: ServerProcess) -> int:
     """Write the key that is read, and return the revision."""
     with closing(GrpcioClient(server)) as client:
-        return client.call(PutRequest(key=KEY, value=VALUE)).message.header.revision
+        result = client.call(PutRequest(key=KEY, value=VALUE))
+    if result.message is None:
+        raise LoadFailed(f"the server refuses a put: {result.text}")
+    return result.message.header.revision
 
 
 def _wait_until_idle(members: Sequence[ServerProcess], *, writes: bool) -> None:
