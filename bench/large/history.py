@@ -106,8 +106,8 @@ class History(DataSet):
     rows = (
         Row("old-revision", "1,000 old revisions of a key with 500,000", old_revision),
         Row("resume", "5,000 watchers resume 50,000 back", resume),
-        Row("hash", "1,000,000 revisions: HashKV", hash_kv, cpu_factor=15),
-        Row("snapshot", "1,000,000 revisions: snapshot", snapshot, cpu_factor=3),
+        Row("hash", "1,000,000 revisions: HashKV", hash_kv, cpu_factor=10),
+        Row("snapshot", "1,000,000 revisions: snapshot", snapshot, cpu_factor=2),
         Row("start", "1,000,000 revisions: start", start),
         Row("compaction", "1,000,000 revisions: compaction", compaction),
     )

@@ -10,6 +10,7 @@ from random import Random
 
 import orjson
 
+from bench.large.catchup import leave_behind, measure_catch_up_under_writes
 from bench.large.client import expect
 from bench.large.dataset import DataSet, Row, in_transactions, range_of, value_of
 from bench.large.deployment import SQLITE
@@ -165,16 +166,18 @@ class Cluster(Keys):
 
     def catch_up(self) -> None:
         deployment = self.deployment
-        follower = next(each for each in deployment.members if each is not self.leader)
-        deployment.stop(follower)
-        # Both servers drop the beginning of the log when it has twice --snapshot-catchup-entries.
-        self.load([pb.PutRequest(key=b"filler")] * 11_000, 200)
         count = len(self.live)
+        follower = leave_behind(self)
         revision = deployment.status(self.leader).header.revision
         with self.measuring(writes=True, starting=follower):
             until("the follower has caught up", lambda: deployment.status(follower).header.revision >= revision)
         expect("by snapshot", bool(deployment.metric(follower, "etcd_network_snapshot_receive_success")), True)
         expect("count", deployment.client(follower).call(range_of(PREFIX, count_only=True)).count, count)
+
+    def catch_up_under_writes(self) -> None:
+        count = len(self.live)
+        measure_catch_up_under_writes(self)
+        expect("count", self.call(range_of(PREFIX, count_only=True)).count, count)
 
     def everything(self) -> None:
         numbers = self.live
@@ -206,12 +209,13 @@ class Cluster(Keys):
     _heavy = (
         Row("list", "list 1,000,000 keys", everything),
         Row("three", "three lists at once", three_at_once),
-        Row("hash", "HashKV on each member", hash_kv, cpu_factor=15),
-        Row("snapshot", "snapshot", snapshot, cpu_factor=3),
+        Row("hash", "HashKV on each member", hash_kv, cpu_factor=10),
+        Row("snapshot", "snapshot", snapshot, cpu_factor=2),
         *(replace(row, title=row.title.replace("500,000", "1,000,000")) for row in Keys.rows if row.name != "grow"),
         Row("compaction", "compaction", compaction),
     )
     rows = (
-        Row("catch-up", "a follower catches up by snapshot", catch_up),
+        Row("catch-up", "a follower catches up by snapshot", catch_up, cpu_factor=2),
+        Row("catch-up-writes", "the same under 2,000 puts a second", catch_up_under_writes, cpu_factor=2),
         *(replace(row, name=f"cluster-{row.name}", usual_servers=(SQLITE,)) for row in _heavy),
     )

@@ -24,7 +24,7 @@ Each cell has the figures of etcd / twistedkv on SQLite / on PostgreSQL / on MyS
 "Database" is the CPU time of the database server. \
 A **bold** figure is behind: more CPU time or memory than etcd, a stall of more than \
 {MAX_STALL_S * 1000:.0f} ms, or above a limit. "Database" is bold if it puts the member behind. The CPU time of a \
-snapshot may be 3 times etcd's, and that of HashKV 15 times."""
+snapshot or a catch-up may be twice etcd's, and that of HashKV 10 times."""
 
 
 class Column(NamedTuple):

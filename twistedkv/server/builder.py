@@ -44,6 +44,7 @@ from twistedkv.server.persistence.sweeper import Sweeper
 from twistedkv.server.persistence.timerecorder import TimeRecorder
 from twistedkv.server.persistence.walcompaction import WALCompactor
 from twistedkv.server.persistence.walwriter import WALWriter
+from twistedkv.server.snapshot.catchup import CatchUps
 from twistedkv.server.snapshot.load import examine_snapshot
 from twistedkv.server.snapshot.receiver import IncomingSnapshots
 from twistedkv.server.snapshot.sender import OutgoingSnapshots
@@ -278,7 +279,7 @@ def _build_cluster(host: Host, storage: MemberStorage, life: Lifecycle, state: M
     outgoing = OutgoingSnapshots(
         state=state,
         directory=data_dir,
-        compactor=wal.compactor,
+        catch_ups=CatchUps(node, wal.compactor, life.later),
         peers=peers,
         has_v2=guard.has_v2,
         wanted=replication.wants_snapshot,

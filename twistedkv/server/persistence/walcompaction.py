@@ -31,11 +31,18 @@ REMOTE_WAL_BYTES = 16 << 20  # the limit for a WAL on a server, which a standby 
 # Applying pauses if the WAL has grown by this much and cannot be truncated. Entries that change little do not fill the
 # backlog of the database, so without this limit they could fill the disk while the database is down.
 MAX_WAL_BYTES = 512 << 20
-# During a hold(), the log in memory may grow to this size, or to that of the database. Beyond that, the snapshot's
-# receiver is stuck, or a newer snapshot would be smaller than the entries.
+# A Hold keeps this much of the log in memory, or as much as the database has. Beyond that, the snapshot's receiver is
+# stuck, or a newer snapshot would be smaller than the entries.
 HELD_BYTES = 256 << 20
 
 _log = Logger()
+
+
+@dataclass(eq=False)
+class Hold:
+    """Keeps entries in memory for a follower that gets a snapshot."""
+
+    index: int  # the entries after it are kept; the holder may raise it
 
 
 @dataclass(eq=False)
@@ -62,7 +69,7 @@ class WALCompactor:
     def __post_init__(self) -> None:
         # At the start, the log in memory has the same entries as the WAL.
         entries = self.raft_log.slice(self.raft_log.compacted + 1, self.raft_log.last_index)
-        self._holders = 0
+        self._holds: list[Hold] = []
         self._previous = self._find_previous(entries)  # the WAL still has what this snapshot replaces
         self._snapshot_index = self.raft_log.compacted  # the WAL starts after it
         self._snapshot_bytes = -payload_bytes(entries)  # WALWriter.bytes_written at the last snapshot
@@ -87,24 +94,25 @@ class WALCompactor:
         """Whether the WAL is so long that applying must pause until :meth:`check` has truncated it."""
         return self.untruncated_bytes > MAX_WAL_BYTES
 
-    @property
-    def _is_held(self) -> bool:
-        return self._holders > 0 and self.raft_log.size_bytes <= max(HELD_BYTES, self.database_bytes())
+    def always_keeps_after(self, index: int) -> bool:
+        """Whether the entries after ``index`` are so few that they stay in memory without a :meth:`hold`."""
+        raft_log = self.raft_log
+        return raft_log.applied - index <= self.catch_up_entries and raft_log.bytes_after(index) <= CATCH_UP_BYTES
 
-    def hold(self) -> None:
-        """Keep the entries in memory, up to ``HELD_BYTES``, until :meth:`release_hold` was called as often as this.
+    def hold(self) -> Hold:
+        """Keep the entries in memory until :meth:`release_hold`, or until they exceed the limit: see ``HELD_BYTES``."""
+        hold = Hold(self.raft_log.compacted)
+        self._holds.append(hold)
+        return hold
 
-        Used while a snapshot is sent to a follower, because it needs the entries after it. Source: etcd ``server.go``,
-        triggerSnapshot.
-        """
-        self._holders += 1
-
-    def release_hold(self) -> None:
-        """Undo one :meth:`hold`, after the snapshot was delivered or failed."""
-        self._holders -= 1
+    def release_hold(self, hold: Hold) -> None:
+        """End a hold, unless it has ended."""
+        if hold in self._holds:
+            self._holds.remove(hold)
 
     def restored(self) -> None:
         """The log, in memory and on disk, was replaced by a snapshot from the leader and now starts after it."""
+        self._holds.clear()
         self._previous = None
         self._snapshot_index = self.raft_log.compacted
         self._snapshot_bytes = self._truncated_bytes = self.writer.bytes_written
@@ -117,7 +125,7 @@ class WALCompactor:
     def check(self, applied: int, describe: Callable[[], SnapshotMeta]) -> None:
         """Truncate the log if it is too long. Called after each applied batch."""
         has_many = applied - self.raft_log.compacted > 2 * self.catch_up_entries
-        if (has_many or self._applied_bytes > CATCH_UP_BYTES) and not self._dropping and not self._is_held:
+        if (has_many or self._applied_bytes > CATCH_UP_BYTES) and not self._dropping:
             self.trim(applied)
         if self._snapshotting:
             return
@@ -136,8 +144,12 @@ class WALCompactor:
 
     def trim(self, applied: int) -> None:
         """Drop entries from memory that followers are unlikely to need. Does not change the WAL."""
-        self._applied_bytes = 0
         raft_log = self.raft_log
+        self._end_large_holds()
+        held = min((hold.index for hold in self._holds), default=applied)
+        if self._holds and held <= raft_log.compacted:
+            return  # this is called for each batch, so do not search for entries that must stay anyway
+        self._applied_bytes = 0
         last = min(applied, raft_log.applied)
         first = max(last - self.catch_up_entries, raft_log.compacted)
         kept = 0
@@ -147,10 +159,21 @@ class WALCompactor:
                 if kept > CATCH_UP_BYTES:
                     first = entry.index
                     break
-        self._drop_up_to = first
+        self._drop_up_to = min(first, held)
         if not self._dropping:
             self._dropping = True
             self.slicer.run(self._drop()).addErrback(lambda failure: failure.trap(StoppedError))
+
+    def _end_large_holds(self) -> None:
+        for hold in list(self._holds):
+            size_bytes = self.raft_log.bytes_after(hold.index)
+            if size_bytes > HELD_BYTES and size_bytes > self.database_bytes():
+                _log.warn(
+                    "a member that catches up is {size} MB behind, and will need another snapshot; "
+                    "if this repeats, it is too slow for the rate of writes",
+                    size=size_bytes >> 20,
+                )
+                self.release_hold(hold)
 
     def _drop(self) -> Steps[None]:
         """Free entries in slices, because very many of them may have piled up during a :meth:`hold`."""

@@ -2,7 +2,7 @@
 
 Raft requests one by a message of type SNAPSHOT. We copy the state at that message's index or a later one, put the
 copy's index into the message, and send both. Copies are made one at a time, because each is as large as the state. The
-log keeps all entries after the snapshot until some time after its delivery, because the other member needs them next.
+log keeps all entries after the snapshot until the other member has caught up: see :mod:`.catchup`.
 
 Source: etcd ``server/etcdserver/snapshot_merge.go`` and ``server.go`` (sendMergedSnap).
 """
@@ -24,7 +24,7 @@ from twistedkv.protocols.peer.interfaces import Transport
 from twistedkv.raft.messages import Message, Snapshot
 from twistedkv.server.etcdfiles.writer import StateCopy, copy_state
 from twistedkv.server.persistence.database import MemberState
-from twistedkv.server.persistence.walcompaction import WALCompactor
+from twistedkv.server.snapshot.catchup import CatchUps
 from twistedkv.state.cluster.levels import FIRST_LEVEL
 from twistedkv.storage.backend import BackendError
 
@@ -32,7 +32,6 @@ CHUNK_BYTES: Final = 128 * 1024
 # Time until Raft requests another snapshot, after one could not be created or was not accepted. A disk may be full for
 # hours, and each attempt copies the whole state.
 SNAPSHOT_RETRY_S: Final = 10.0
-KEPT_S: Final = 30.0  # entries after a delivered snapshot; etcd server.go, releaseDelayAfterSnapshot
 
 _log = Logger()
 
@@ -51,7 +50,7 @@ class OutgoingSnapshots:
 
     state: MemberState
     directory: Path
-    compactor: WALCompactor
+    catch_ups: CatchUps
     peers: Transport
     has_v2: Callable[[int], bool]
     wanted: Callable[[Message], bool]
@@ -68,7 +67,7 @@ class OutgoingSnapshots:
         if message.to in self._copies or self._stopped:
             return  # Raft asks again after that one was delivered or lost
         self._copies[message.to] = None
-        self.compactor.hold()
+        self.catch_ups.begin(message.to)
 
         def broken(failure: Failure) -> None:
             _log.failure("unexpected error while sending a snapshot", failure)
@@ -81,9 +80,9 @@ class OutgoingSnapshots:
         if member in self._copies:
             copy = self._copies.pop(member)
             if delivered:
-                self.later(KEPT_S, self.compactor.release_hold)
+                self.catch_ups.delivered(member)
             else:
-                self.compactor.release_hold()
+                self.catch_ups.end(member)
             if copy is not None:
                 copy.discard(self.state.database)
 

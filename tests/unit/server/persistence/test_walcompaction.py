@@ -134,14 +134,16 @@ class WALCompactorTests(SynchronousTestCase):
 
     def test_hold(self) -> None:
         """While snapshots are being sent, the log in memory is not truncated, but the one on disk is."""
-        self.compactor.hold()
-        self.compactor.hold()
+        first, second = self.compactor.hold(), self.compactor.hold()
         self.apply(30)
-        self.compactor.release_hold()
+        self.compactor.release_hold(first)
         self.apply(30)
         self.assertEqual(self.log.compacted, 0)
         self.assertEqual(len(self.syncs), 3)
-        self.compactor.release_hold()
+        second.index = 20
+        self.apply(1)
+        self.assertEqual(self.log.compacted, 20)
+        self.compactor.release_hold(second)
         self.apply(1)
         self.assertEqual(self.log.last_index - self.log.compacted, CATCH_UP)
 
@@ -152,16 +154,17 @@ class WALCompactorTests(SynchronousTestCase):
         self.apply(100, 1000)
         self.assertLessEqual(self.log.size_bytes, 12_000)
         self.database_bytes = 200_000
+        self.compactor.hold()
         self.apply(100, 1000)
         self.assertGreater(self.log.size_bytes, 100_000)
 
     def test_entries_are_freed_in_slices(self) -> None:
         """Each turn frees a limited number of entries and bytes of what has piled up."""
         self.slicer.size, self.slicer.budget_s, self.slicer.pause_s = SliceSize(4, 1_000), 0, 1
-        self.compactor.hold()
+        hold = self.compactor.hold()
         self.apply(8)
         self.apply(2 + CATCH_UP, 900)
-        self.compactor.release_hold()
+        self.compactor.release_hold(hold)
         self.compactor.trim(self.log.last_index)
         for expected in (4, 8, 9, 10, 10):
             self.assertEqual(self.log.compacted, expected)

@@ -17,7 +17,8 @@ from tests.support.wires import founder
 from twistedkv.raft.messages import Message, MessageType
 from twistedkv.server.etcdfiles.bbolt import BoltReader
 from twistedkv.server.etcdfiles.database import TIMES
-from twistedkv.server.snapshot.sender import KEPT_S, SNAPSHOT_RETRY_S, OutgoingSnapshots
+from twistedkv.server.snapshot.catchup import CatchUps
+from twistedkv.server.snapshot.sender import SNAPSHOT_RETRY_S, OutgoingSnapshots
 from twistedkv.state.cluster.levels import FIRST_LEVEL
 from twistedkv.state.v2.text import decode
 from twistedkv.storage.backend import BackendError
@@ -70,7 +71,7 @@ class OutgoingTests(SynchronousTestCase):
         return OutgoingSnapshots(
             self.member.state,
             directory,
-            self.member.wal.compactor,
+            CatchUps(self.member.wal.node, self.member.wal.compactor, self.member.life.later),
             self.peers,
             lambda member: True,
             lambda message: self.is_wanted,
@@ -145,12 +146,11 @@ class OutgoingTests(SynchronousTestCase):
         self.assertEqual([sent.to for sent, _, _ in self.peers.snapshots], [OTHER, THIRD])
 
     def test_the_log_waits(self) -> None:
-        """The log keeps entries after a snapshot until half a minute after its delivery."""
+        """The log keeps entries after a snapshot beyond its delivery, but not for a receiver that is no member."""
         self.assert_log_kept(False)
         self.send()
         self.assert_log_kept(True)
         self.outgoing.end(OTHER, delivered=True)
-        self.clock.advance(KEPT_S - 1)
         self.assert_log_kept(True)
         self.clock.advance(1)
         self.assert_log_kept(False)

@@ -1,0 +1,98 @@
+"""A follower that catches up while clients keep writing needs only one snapshot."""
+
+from __future__ import annotations
+
+from tests.support.station import HeldWorker
+from tests.support.wires import WiredCase
+from twistedkv.server.persistence import walcompaction
+from twistedkv.server.snapshot.catchup import SETTLED_S, STALLED_S
+
+CATCH_UP = 5
+
+
+class CatchUpTests(WiredCase):
+    """A follower has received a snapshot, and its database has yet to install it."""
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.cluster(snapshot_catchup_entries=str(CATCH_UP))
+        self.first = self.leader()
+        self.late, self.other = self.followers()
+        self.log = self.first.member.wal.node.log
+        self.wires.isolate(self.late.member_id)
+        self.write_for(1)
+        assert isinstance(self.late.worker, HeldWorker)
+        self.database = self.late.worker
+        self.database.held = True
+        self.wires.heal()
+        self.step(self.database, lambda: self.late.member.installer.busy)
+
+    def write_for(self, seconds: float, steps: int = 1) -> None:
+        """Let time pass in steps. Each has more writes than the log keeps for followers."""
+        for _ in range(steps):
+            self.done(*(self.first.put(b"k") for _ in range(3 * CATCH_UP)))
+            self.run_for(seconds / steps)
+
+    def keeps_log(self) -> bool:
+        """Whether the leader keeps more entries than usual, if the follower misses some."""
+        self.wires.isolate(self.late.member_id)
+        self.write_for(0, steps=2)
+        return self.log.last_index - self.log.compacted > 2 * CATCH_UP
+
+    def assert_caught_up(self, snapshots: int) -> None:
+        self.wires.heal()
+        self.database.release()
+        self.assert_equal_states()
+        self.assertEqual(self.wires.snapshots, [(self.late.member_id, True)] * snapshots)
+
+    def test_slow_installation(self) -> None:
+        """The entries after the snapshot are still there if its installation takes minutes."""
+        self.write_for(120, steps=12)
+        self.assert_caught_up(snapshots=1)
+
+    def test_interruption_after_the_installation(self) -> None:
+        """They are also kept if the follower falls behind again, soon after it has installed the snapshot."""
+        self.assert_caught_up(snapshots=1)
+        self.wires.isolate(self.late.member_id)
+        self.write_for(2 * SETTLED_S, steps=6)
+        self.assert_caught_up(snapshots=1)
+
+    def test_acknowledged_entries_are_dropped(self) -> None:
+        """The leader keeps only what the follower still lacks."""
+        self.write_for(2, steps=2)
+        self.assert_caught_up(snapshots=1)
+        reached = self.log.last_index
+        self.assertTrue(self.keeps_log())
+        self.assertEqual(self.log.compacted, reached)
+
+    def test_caught_up(self) -> None:
+        """A follower that has kept up for a while is treated like any other."""
+        self.assert_caught_up(snapshots=1)
+        self.write_for(SETTLED_S + 2, steps=4)
+        self.assertFalse(self.keeps_log())
+
+    def test_follower_that_hangs(self) -> None:
+        """The log is not kept for ever for a follower that makes no progress. It gets a new snapshot."""
+        self.write_for(STALLED_S - 10)
+        self.assertTrue(self.keeps_log())
+        self.run_for(12)
+        self.assertFalse(self.keeps_log())
+        self.assert_caught_up(snapshots=2)
+
+    def test_follower_that_is_too_far_behind(self) -> None:
+        """The log is not kept beyond its limit in bytes, and not again for the same snapshot."""
+        self.patch(walcompaction, "HELD_BYTES", self.log.size_bytes)
+        self.first.member.wal.compactor.database_bytes = lambda: 0
+        self.assertFalse(self.keeps_log())
+        self.patch(walcompaction, "HELD_BYTES", 1 << 30)
+        self.run_for(2)
+        self.assertFalse(self.keeps_log())
+        self.assert_caught_up(snapshots=2)
+
+    def test_former_leader(self) -> None:
+        """A member that no longer leads keeps nothing for the follower."""
+        self.wires.isolate(self.late.member_id)
+        self.first.member.wal.node.transfer_leader(self.other.member_id)
+        self.until(lambda: self.other.member.is_leader)
+        self.run_for(2)
+        self.assertFalse(self.keeps_log())
