@@ -11,6 +11,8 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
+from operator import add
 from typing import Any, Final
 
 from google_crc32c import extend, value
@@ -59,6 +61,21 @@ def verified_rows(stored: Iterable[Sequence[Any]]) -> Iterator[RevisionRow]:
     for row in stored:
         verify_row(*row)
         yield tuple.__new__(RevisionRow, row[:-1])  # _make() is slower
+
+
+def verify_columns(columns: Sequence[Sequence[Any]]) -> None:
+    """Like :func:`verify_row` for many rows, in half the time. There is a column for each of its arguments."""
+    revisions, keys, created, versions, leases, data, deleted, checksums = columns
+    with suppress(TypeError, struct.error):
+        lengths = list(map(len, data))
+        if any(deleted):
+            lengths = [DELETED if flag else length for length, flag in zip(lengths, deleted, strict=True)]
+        heads = map(value, map(add, map(_numbers, revisions, created, versions, leases, lengths), keys))
+        expected = [(head & _HALF) << 32 | rest for head, rest in zip(heads, map(value, data), strict=True)]
+        if checksums == expected and {0, 1}.issuperset(deleted):
+            return
+    for row in zip(*columns, strict=True):  # finds the damaged row, and accepts rows without a checksum
+        verify_row(*row)
 
 
 def verify_entries(entries: Iterable[Sequence[Any]]) -> None:

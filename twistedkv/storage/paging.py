@@ -19,14 +19,36 @@ UNKNOWN: Final = -1  # the length of a value that a backend does not tell
 _BLIND_ROWS: Final = 32  # per call of a backend that cannot tell sizes; 48 MiB with the largest usual values
 _BLIND_STEP_ROWS: Final = 5_000  # per step of its compaction
 
-Visit = Callable[[int, bytes, int, int, int, bytes, bool], bool]  # takes the fields of a RevisionRow
-
 
 class Page(NamedTuple):
     """The first rows of a result. It ends with the row that reaches a limit, so it is empty only if the result is."""
 
     rows: list[RevisionRow]
     more: bool  # a limit was reached, so further rows may follow the last one
+
+
+class RowColumns(NamedTuple):
+    """The fields of rows, each in a sequence of its own. Work on many rows costs half as much in this form."""
+
+    revisions: Sequence[int]  # packed
+    keys: Sequence[bytes]
+    create_revisions: Sequence[int]
+    versions: Sequence[int]
+    leases: Sequence[int]
+    values: Sequence[bytes]
+    tombstones: Sequence[bool]
+
+    @classmethod
+    def of(cls, rows: Iterable[RevisionRow]) -> RowColumns:
+        """Transpose rows."""
+        return cls._make(list(zip(*rows, strict=True)) or (() for _ in cls._fields))
+
+
+class ColumnPage(NamedTuple):
+    """A :class:`Page` by columns."""
+
+    columns: RowColumns
+    more: bool
 
 
 class KeyColumns(NamedTuple):
@@ -66,12 +88,10 @@ class SizedBackend(PagedBackend, Protocol):
         return take_page(rows, limit, limit_bytes)
 
     @optional(Exposes.RAW_VALUES)
-    def visit_rows(self, first: int, last: int, visit: Visit) -> bool:
-        """Call ``visit`` with the fields of each row from ``first`` to ``last`` in order, until it returns true.
-
-        Returns False and does nothing if that is no faster than :meth:`scan_page`.
-        """
-        return False
+    def scan_columns(self, first: int, last: int, limit: int, limit_bytes: int) -> ColumnPage:
+        """The result of :meth:`scan_page` by columns."""
+        rows, more = scan_page(self, first, last, limit, limit_bytes)
+        return ColumnPage(RowColumns.of(rows), more)
 
     @optional(Exposes.PAGE)
     def surviving_page(self, first: int, last: int, compacted: int, limit: int, limit_bytes: int) -> Page:
@@ -111,15 +131,9 @@ def scan_page(source: Scanned, first: int, last: int, limit: int, limit_bytes: i
     return method_of(source, SizedBackend.scan_page)(first, last, limit, limit_bytes)
 
 
-def visit_page(source: Scanned, first: int, last: int, limit: int, limit_bytes: int, visit: Visit) -> None:
-    """Call ``visit`` with the fields of each row of :func:`scan_page`. It must return true when a limit is reached.
-
-    From SQLite, this costs a third of a list of rows.
-    """
-    has_visited = method_of(source, SizedBackend.visit_rows)(first, last, visit)
-    if not has_visited:
-        for row in scan_page(source, first, last, limit, limit_bytes).rows:
-            visit(*row)
+def scan_columns(source: Scanned, first: int, last: int, limit: int, limit_bytes: int = PAGE_BYTES) -> ColumnPage:
+    """See :meth:`SizedBackend.scan_columns`."""
+    return method_of(source, SizedBackend.scan_columns)(first, last, limit, limit_bytes)
 
 
 def surviving_page(

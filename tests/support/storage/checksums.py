@@ -8,16 +8,16 @@ from tests.support.storage.databases import OnDatabase
 from twistedkv.storage.backend import FROM_KEY, Batch, Bucket, DamagedError, pack
 from twistedkv.storage.contract import EVERYTHING
 from twistedkv.storage.contract.case import put, tombstone
-from twistedkv.storage.mvcc.encoding import encoded_page
 from twistedkv.storage.mvcc.fetching import META_COMPACTED, chunks_of, pairs_of
 from twistedkv.storage.mvcc.store import META_LIVE
+from twistedkv.storage.paging import scan_columns
 from twistedkv.storage.sql.backend import SQLBackend
 
 ROWS = [put(2, b"a"), put(3, b"b"), put(4, b"a", version=2), tombstone(5, b"b"), put(6, b"c")]
 RECORDS = {(Bucket.META, META_LIVE): b"0", (Bucket.ALARMS, b"x"): b"1", (Bucket.ALARMS, b"y"): b"2"}
 READS = {
     "scan": lambda backend: backend.scan(0, EVERYTHING, 10),
-    "page": lambda backend: encoded_page(backend, 0, EVERYTHING, 10, 1000),
+    "page": lambda backend: scan_columns(backend, 0, EVERYTHING, 10, 1000),
     "rows": lambda backend: backend.rows([pack(4)]),
     "key": lambda backend: backend.range_at(b"a", None, EVERYTHING),
     "keys": lambda backend: backend.keys_at(b"a", FROM_KEY, EVERYTHING, 0),

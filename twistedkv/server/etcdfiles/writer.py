@@ -39,10 +39,11 @@ from twistedkv.state.cluster.versions import major_minor
 from twistedkv.state.v2.records import META_DIRECTORY_INDEX, load_or_create
 from twistedkv.state.v2.text import encode
 from twistedkv.state.v2.tree import CLUSTER
-from twistedkv.storage.backend import Backend, BackendError, Bucket, TimedBackend, last_of
+from twistedkv.storage.backend import SUB_BITS, Backend, BackendError, Bucket, TimedBackend, last_of
 from twistedkv.storage.encryption.scratch import temporary_file
-from twistedkv.storage.mvcc.encoding import REVISION, encoded_page
+from twistedkv.storage.mvcc.encoding import REVISION, encode_columns, revision_keys
 from twistedkv.storage.mvcc.store import META_COMPACTED, META_COMPACTION_DONE, META_REVISION
+from twistedkv.storage.paging import RowColumns, scan_columns
 
 ROWS_AT_A_TIME: Final = 2_000  # or records, or times; takes about 10 ms, during which other calls have to wait
 BYTES_AT_A_TIME: Final = 2 << 20  # likewise
@@ -177,11 +178,14 @@ class StateCopy:
         """Returns whether the rows were checked for a member, and are valid."""
         self._writer.begin(KEYS.encode())
         first, is_checked = 0, self._for_member
-        while (page := encoded_page(backend, first, last_of(self.revision), ROWS_AT_A_TIME, BYTES_AT_A_TIME)).keys:
-            self._writer.extend(page.keys, page.values)
-            first, is_checked = page.last + 1, is_checked and page.is_consistent
+        while True:
+            columns, _ = scan_columns(backend, first, last_of(self.revision), ROWS_AT_A_TIME, BYTES_AT_A_TIME)
+            if not columns.revisions:
+                return is_checked
+            self._writer.extend(revision_keys(columns), encode_columns(columns))
+            is_checked = is_checked and _are_consistent(columns)
+            first = columns.revisions[-1] + 1
             yield
-        return is_checked
 
     def _copy_times(self, backend: TimedBackend) -> Steps[None]:
         first = 0
@@ -252,6 +256,15 @@ def crc32c_of(file: IO[bytes]) -> Steps[int]:
         crc = int(google_crc32c.extend(crc, part))
         yield
     return crc
+
+
+def _are_consistent(columns: RowColumns) -> bool:
+    """Whether each row has a key, and no numbers that contradict each other."""
+    rows = zip(columns.revisions, columns.create_revisions, columns.versions, columns.tombstones, strict=True)
+    return all(columns.keys) and all(
+        revision >> SUB_BITS > 0 if is_deleted else 0 < created <= revision >> SUB_BITS and version > 0
+        for revision, created, version, is_deleted in rows
+    )
 
 
 def _etcd_meta(meta: dict[bytes, bytes], stands_for: SnapshotMeta) -> dict[bytes, bytes]:

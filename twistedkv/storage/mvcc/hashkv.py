@@ -15,9 +15,9 @@ import google_crc32c
 
 from twistedkv.errors import CompactedError
 from twistedkv.storage.backend import Backend, RevisionRow, last_of, pack
-from twistedkv.storage.mvcc.encoding import encode_rows, encoded_page, interleaved, revision_keys
+from twistedkv.storage.mvcc.encoding import encode_columns, interleaved, revision_keys
 from twistedkv.storage.mvcc.loading import compacted_in
-from twistedkv.storage.paging import PAGE_BYTES, surviving_page, take_page
+from twistedkv.storage.paging import PAGE_BYTES, RowColumns, scan_columns, surviving_page, take_page
 
 _EMPTY: Final = int(google_crc32c.value(b"key"))  # the name of etcd's bucket, which is hashed first
 _FILE_ROWS: Final = 1_000  # hashed at a time by hash_rows()
@@ -64,13 +64,13 @@ class KVHash:
         while self._parts:
             first, until = self._parts[0]
             if first > last_of(self.compacted):  # all of these rows survive, so the index by key is not needed
-                keys, values, last, more, _ = encoded_page(backend, first, until, limit, limit_bytes)
+                columns, more = scan_columns(backend, first, until, limit, limit_bytes)
             else:
                 rows, more = surviving_page(backend, first, until, self.compacted, limit, limit_bytes)
-                keys, values, last = revision_keys(rows), encode_rows(rows), rows[-1].revision if rows else 0
-            self.value = _extend(self.value, keys, values)
+                columns = RowColumns.of(rows)
+            self.value = _extend(self.value, columns)
             if more:
-                self._parts[0] = last + 1, until
+                self._parts[0] = columns.revisions[-1] + 1, until
                 return True
             del self._parts[0]
         return False
@@ -108,7 +108,7 @@ def hash_rows(rows: Callable[[], Iterable[RevisionRow]], revision: int, compacte
     hashed = (row for row in reached if row.revision > border or kept.get(row.key) == row.revision)
     value = _EMPTY
     while page := take_page(hashed, _FILE_ROWS, PAGE_BYTES).rows:
-        value = _extend(value, revision_keys(page), encode_rows(page))
+        value = _extend(value, RowColumns.of(page))
     return value
 
 
@@ -125,5 +125,6 @@ def _newest_at(rows: Iterable[RevisionRow], last: int) -> dict[bytes, int]:
     return newest
 
 
-def _extend(value: int, keys: list[bytes], values: list[bytes]) -> int:
-    return int(google_crc32c.extend(value, b"".join(interleaved(keys, values))))
+def _extend(value: int, columns: RowColumns) -> int:
+    records = interleaved(revision_keys(columns), encode_columns(columns))
+    return int(google_crc32c.extend(value, b"".join(records)))

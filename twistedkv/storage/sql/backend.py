@@ -14,7 +14,6 @@ from contextlib import contextmanager, suppress
 from functools import partial
 from itertools import starmap
 from operator import attrgetter
-from typing import Any
 
 from sqlalchemy import (
     URL,
@@ -39,16 +38,14 @@ from twistedkv.storage.backend import (
     MAX_MAIN,
     Batch,
     Bucket,
-    DamagedError,
     RevisionRow,
     RevisionTime,
     Size,
     last_of,
     main_of,
 )
-from twistedkv.storage.checksums import verify_row
 from twistedkv.storage.mvcc.fetching import compacted_in
-from twistedkv.storage.paging import PAGE_BYTES, KeyColumns, Page, Visit
+from twistedkv.storage.paging import PAGE_BYTES, ColumnPage, KeyColumns, Page, SizedBackend
 from twistedkv.storage.previous import PreviousRow
 from twistedkv.storage.sql.checks.moment import check_counts
 from twistedkv.storage.sql.checks.records import read_records
@@ -59,6 +56,7 @@ from twistedkv.storage.sql.dialect import NO_LIMIT, Dialect, disconnect
 from twistedkv.storage.sql.log.dialect import LogDialect
 from twistedkv.storage.sql.log.table import WALDatabase
 from twistedkv.storage.sql.longkeys import restore
+from twistedkv.storage.sql.queries.rows import visited_columns
 from twistedkv.storage.sql.queries.sets import queries_of
 from twistedkv.storage.sql.reader import SQLReader
 from twistedkv.storage.sql.schema import (
@@ -213,30 +211,13 @@ class SQLBackend:
         self._gaps.check(first, [row.revision for row in page.rows], 0 if page.more else min(last, self._newest))
         return page
 
-    def visit_rows(self, first: int, last: int, visit: Visit) -> bool:
-        """See :meth:`Dialect.visit_rows`."""
-        found: list[int] = []
-        damage: list[DamagedError] = []  # the driver would replace it by an error of its own
-        is_full = False
-
-        def verify(*row: Any) -> bool:
-            nonlocal is_full
-            try:
-                verify_row(*row)
-            except DamagedError as error:
-                damage.append(error)
-                return True
-            found.append(row[0])
-            is_full = visit(*row[:-1])
-            return is_full
-
+    def scan_columns(self, first: int, last: int, limit: int, limit_bytes: int) -> ColumnPage:
         with self._connected() as connection:
-            if not self._dialect.visit_rows(connection, first, last, verify):
-                return False
-        if damage:
-            raise damage[0]
-        self._gaps.check(first, found, 0 if is_full else min(last, self._newest))
-        return True
+            page = visited_columns(self._dialect, connection, first, last, limit, limit_bytes)
+        if page is None:
+            return SizedBackend.scan_columns(self, first, last, limit, limit_bytes)
+        self._gaps.check(first, page.columns.revisions, 0 if page.more else min(last, self._newest))
+        return page
 
     def rows(self, revisions: Sequence[int]) -> list[RevisionRow]:
         return self.rows_page(revisions, NO_LIMIT).rows

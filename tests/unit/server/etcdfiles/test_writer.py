@@ -37,6 +37,7 @@ from twistedkv.storage.memory import MemoryBackend
 from twistedkv.storage.mvcc.encoding import revision_keys
 from twistedkv.storage.mvcc.index import KeyIndex
 from twistedkv.storage.mvcc.store import Store
+from twistedkv.storage.paging import RowColumns
 
 ME = MemberInfo(0x1C, ("http://192.0.2.1:2380",), "m1")
 
@@ -94,7 +95,7 @@ class Source:
 def keys_of(backend: MemoryBackend) -> dict[bytes, bytes]:
     """The ``key`` bucket expected for the rows of a backend."""
     rows = backend.scan(0, pack(MAX_MAIN), 1_000_000)
-    return dict(zip(revision_keys(rows), map(encode_row, rows), strict=True))
+    return dict(zip(revision_keys(RowColumns.of(rows)), map(encode_row, rows), strict=True))
 
 
 def read(copy: StateCopy) -> dict[bytes, dict[bytes, bytes]]:

@@ -120,7 +120,7 @@ class EncryptedTests(SynchronousTestCase):
         backend = self.open(OLD)
         offered = [name for name in OPTIONAL if attribute_of(backend.inner, name) is not None]
         hidden = [name for name in offered if attribute_of(backend, name) is None]
-        self.assertEqual(hidden, ["visit_rows", "takes_lazy_batches"])
+        self.assertEqual(hidden, ["scan_columns", "takes_lazy_batches"])
 
     def test_optional_methods_return_what_was_written(self) -> None:
         """Each optional read has the same result as without encryption, so none of them is declared wrongly."""

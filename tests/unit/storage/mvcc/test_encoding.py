@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import sqlite3
+from contextlib import closing
 from itertools import product
 
 from twisted.trial.unittest import SynchronousTestCase
 
 from twistedkv.pb.kv_pb2 import KeyValue
-from twistedkv.storage.backend import MAX_MAIN, SUB_MASK, Batch, RevisionRow, pack
+from twistedkv.storage.backend import MAX_MAIN, SUB_MASK, Batch, DamagedError, RevisionRow, pack
 from twistedkv.storage.memory import MemoryBackend
-from twistedkv.storage.mvcc.encoding import encode_rows, encoded_page, revision_keys
+from twistedkv.storage.mvcc.encoding import encode_rows, revision_keys
+from twistedkv.storage.paging import RowColumns, scan_columns
 from twistedkv.storage.sql.backend import SQLBackend, parse_url
 from twistedkv.storage.sql.sqlite import SQLite
 
@@ -50,13 +53,14 @@ class EncodingTests(SynchronousTestCase):
         ]
         self.assertEqual(encode_rows(rows), [b"\n\x01k", b""])
         self.assertEqual(
-            revision_keys(rows), [bytes(7) + b"\x03_" + bytes(5) + b"\x3f\xff\xfft", bytes(7) + b"\x04_" + bytes(8)]
+            revision_keys(RowColumns.of(rows)),
+            [bytes(7) + b"\x03_" + bytes(5) + b"\x3f\xff\xfft", bytes(7) + b"\x04_" + bytes(8)],
         )
 
 
 class PageTests(SynchronousTestCase):
     def test_pages(self) -> None:
-        """SQLite, which calls the encoder itself, gives the same pages as another backend, within both limits."""
+        """SQLite, which collects the columns itself, gives the same pages as another backend, within both limits."""
         rows = [RevisionRow(pack(main, 1), b"k", 2, main, 7, bytes(main * 10), False) for main in range(2, 12)]
         rows.append(RevisionRow(pack(12), b"k", 0, 0, 0, b"", True))
         for backend in (MemoryBackend(), SQLBackend(SQLite(parse_url(f"sqlite:///{self.mktemp()}")))):
@@ -66,10 +70,32 @@ class PageTests(SynchronousTestCase):
             for first, last, limit, limit_bytes, expected, more in (
                 (0, pack(99), 99, 9_999, rows, False),
                 (pack(3, 1), pack(5, 1), 99, 9_999, rows[1:4], False),
+                (pack(13), pack(99), 99, 9_999, [], False),
                 (0, pack(99), 2, 9_999, rows[:2], True),
                 (0, pack(99), 99, 53, rows[:3], True),
             ):
-                self.assertEqual(
-                    encoded_page(backend, first, last, limit, limit_bytes),
-                    (revision_keys(expected), encode_rows(expected), expected[-1].revision, more, True),
-                )
+                page = scan_columns(backend, first, last, limit, limit_bytes)
+                self.assertEqual((list(zip(*page.columns, strict=True)), page.more), (expected, more))
+
+
+class DamageTests(SynchronousTestCase):
+    def test_each_field_and_type(self) -> None:
+        """Reading by columns finds any changed field, also if its type has changed, or other rows have no checksum."""
+        rows = [RevisionRow(pack(main), b"k", 2, main, 7, b"v", False) for main in range(2, 5)]
+        rows.append(RevisionRow(pack(5), b"k", 0, 0, 0, b"", True))
+        path = self.mktemp()
+        backend = SQLBackend(SQLite(parse_url(f"sqlite:///{path}")))
+        self.addCleanup(backend.close)
+        columns = (*RevisionRow._fields[1:], "checksum")
+        for column, value, main in product(columns, ("99", "'text'", "x'00'", "1.5"), (3, 5)):
+            backend.open()
+            backend.replace([Batch(rows)])
+            backend.close()
+            with closing(sqlite3.connect(path)) as other, other:
+                other.execute(f"UPDATE revisions SET {column} = {value} WHERE revision = {pack(main)}")
+                if column == "version":
+                    other.execute(f"UPDATE revisions SET checksum = NULL WHERE revision = {pack(2)}")
+            backend.open()
+            with self.subTest(column=column, value=value, main=main):
+                self.assertRaises(DamagedError, scan_columns, backend, 0, pack(99), 99)
+            backend.close()

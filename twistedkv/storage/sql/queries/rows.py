@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import Any
 
 from sqlalchemy import BigInteger, Connection, LargeBinary, Text, and_, bindparam, exists, not_, or_, select
 
 from twistedkv.storage.backend import DamagedError, RevisionRow
-from twistedkv.storage.checksums import verified_rows
-from twistedkv.storage.paging import Page, take_page
-from twistedkv.storage.sql.dialect import NO_LIMIT, Query, SeekingDialect, constant
+from twistedkv.storage.checksums import verified_rows, verify_columns
+from twistedkv.storage.paging import ColumnPage, Page, RowColumns, take_page
+from twistedkv.storage.sql.dialect import NO_LIMIT, Dialect, Query, SeekingDialect, constant
 from twistedkv.storage.sql.schema import VERSION, key_revisions, revisions, row_columns
 
 REVISIONS_PER_SELECT = 1_000
+
+_KEY, _VALUE = map(revisions.c.keys().index, ("key", "value"))
 
 
 class RowPages:
@@ -71,3 +74,28 @@ class RowPages:
     def _page(self, connection: Connection, query: Query, limit: int, limit_bytes: int, **bounds: object) -> Page:
         with self._dialect.streamed(connection, query, {**bounds, "limit": limit, "limit_bytes": limit_bytes}) as rows:
             return take_page(verified_rows(rows), limit, limit_bytes)
+
+
+def visited_columns(
+    dialect: Dialect, connection: Connection, first: int, last: int, limit: int, limit_bytes: int
+) -> ColumnPage | None:
+    """See :func:`~twistedkv.storage.paging.scan_columns`; None if the dialect cannot :meth:`~Dialect.visit_rows`."""
+    fields: list[Any] = []  # of all rows, one row after the other
+    room_rows, room_bytes = limit, limit_bytes
+
+    def visit(*row: Any) -> bool:
+        nonlocal room_rows, room_bytes
+        fields.extend(row)
+        room_rows -= 1
+        try:
+            room_bytes -= len(row[_KEY]) + len(row[_VALUE])
+        except TypeError:  # the driver would hide the reason; verify_columns() reports the damage
+            return True
+        return room_bytes <= 0 or room_rows <= 0
+
+    if not dialect.visit_rows(connection, first, last, visit):
+        return None
+    width = len(revisions.c)
+    stored = [fields[column::width] for column in range(width)]
+    verify_columns(stored)
+    return ColumnPage(RowColumns._make(stored[:-1]), room_bytes <= 0 or room_rows <= 0)
