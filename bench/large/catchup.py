@@ -18,6 +18,8 @@ from twistedkv.pb import rpc_pb2 as pb
 PUTS_PER_S = 2_000
 _IN_FLIGHT = 50
 _VALUE_BYTES = 256
+_SNAPSHOTS = "etcd_network_snapshot_receive_success"  # since the member's start
+_KEPT_S = 32  # both servers keep their log for half a minute after a catch-up
 
 
 def measure_catch_up_under_writes(data: DataSet) -> None:
@@ -39,12 +41,16 @@ def measure_catch_up_under_writes(data: DataSet) -> None:
                 writing.result()
         finally:
             done.set()
+    snapshots = deployment.metric(follower, _SNAPSHOTS)
+    expect("by snapshot", bool(snapshots), True)
     if deployment.server != ETCD:
-        expect("snapshots", deployment.metric(follower, "etcd_network_snapshot_receive_success"), 1)
+        expect("snapshots", snapshots, 1)
 
 
 def leave_behind(data: DataSet) -> ServerProcess:
     """Stop a follower, and write until it needs a snapshot. Returns the follower."""
+    if any(data.deployment.metric(each, _SNAPSHOTS) for each in data.deployment.members):
+        Event().wait(_KEPT_S)
     follower = next(each for each in data.deployment.members if each is not data.leader)
     data.deployment.stop(follower)
     # Both servers drop the beginning of the log when it has twice --snapshot-catchup-entries.
