@@ -71,7 +71,7 @@ class StateCopy:
         self, directory: Path, with_times: bool = True, for_member: bool = False, *, is_encrypted: bool
     ) -> None:
         self.size_bytes = 0  # of the complete file
-        self.crc32c = 0  # of the complete file
+        self.crc32c = 0  # of the complete file; only in a copy for a member
         self.meta = SnapshotMeta()  # index, term and members of the copied state
         self.v2_store = b""  # the v2 store as JSON; only in a copy for a member
         self.v2_cluster = b""  # the same without clients' keys, for members without the v2 API
@@ -163,7 +163,8 @@ class StateCopy:
         self.size_bytes = self._file.tell()
         self._file.seek(0)
         self._file.write(head)
-        self.crc32c = yield from crc32c_of(self._file)
+        if self._for_member:
+            self.crc32c = yield from crc32c_of(self._file)
         self._file.seek(0)
 
     def _copy_records(self, name: str, records: dict[bytes, bytes]) -> Steps[None]:

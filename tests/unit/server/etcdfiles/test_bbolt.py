@@ -12,7 +12,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.etcdfiles import written
 from tests.support.examples import examples
-from twistedkv.server.etcdfiles.bbolt import HEAD_BYTES, PAGE_BYTES, BoltError, BoltReader, BoltWriter
+from twistedkv.server.etcdfiles.bbolt import HEAD_BYTES, LEAF_BYTES, PAGE_BYTES, BoltError, BoltReader, BoltWriter
 
 Buckets = Mapping[bytes, Mapping[bytes, bytes]]
 
@@ -107,7 +107,7 @@ class RoundTripTests(SynchronousTestCase):
 
     def test_three_levels(self) -> None:
         """Long keys leave room for few elements per branch, so the tree needs three levels."""
-        pairs = {b"%05d" % number + bytes(1_500): b"" for number in range(40)}
+        pairs = {b"%05d" % number + bytes(1_500): b"" for number in range(400)}
         data = written({b"key": pairs})
         check = Check(data)
         check.whole()
@@ -140,8 +140,8 @@ class RoundTripTests(SynchronousTestCase):
         for number in range(2_000):
             writer.extend([b"%08d" % number], [bytes(100)])
             put += 108
-            self.assertLess(put - sum(sizes), 2 * PAGE_BYTES)
-        self.assertLessEqual(max(sizes), HEAD_BYTES)
+            self.assertLess(put - sum(sizes), LEAF_BYTES)
+        self.assertLessEqual(max(sizes), LEAF_BYTES)
 
 
 class DamageTests(SynchronousTestCase):
@@ -169,7 +169,7 @@ class DamageTests(SynchronousTestCase):
     def test_elements_that_overlap(self) -> None:
         """A page cannot yield more bytes than it has."""
         for at in range(0, 160, 16):
-            struct.pack_into("<I", self.data, HEAD_BYTES + 16 + at + 12, 2_000)  # the length of a value
+            struct.pack_into("<I", self.data, HEAD_BYTES + 16 + at + 12, LEAF_BYTES // 2)  # the length of a value
         self.assertRaises(BoltError, self.read)
 
     def test_no_database(self) -> None:

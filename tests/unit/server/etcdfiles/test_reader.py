@@ -32,7 +32,7 @@ from twistedkv.pb.lease_pb2 import Lease
 from twistedkv.pb.rpc_pb2 import NOSPACE, AlarmMember
 from twistedkv.raft.messages import ConfState, SnapshotMeta
 from twistedkv.server.etcdfiles import database as etcdfile
-from twistedkv.server.etcdfiles.bbolt import PAGE_BYTES
+from twistedkv.server.etcdfiles.bbolt import LEAF_BYTES, PAGE_BYTES
 from twistedkv.server.etcdfiles.database import SnapshotDamagedError
 from twistedkv.server.etcdfiles.reader import SnapshotReader
 from twistedkv.server.snapshot.load import load_state
@@ -152,7 +152,7 @@ class ContentTests(SynchronousTestCase):
             for batch in batches:
                 self.assertLessEqual(len(batch.rows), rows)
                 self.assertLessEqual(len(batch.records), rows + 20)  # our marks are among them
-                self.assertLessEqual(sum(len(row.key) + len(row.value) for row in batch.rows), most_bytes + 1_000)
+                self.assertLessEqual(sum(len(row.key) + len(row.value) for row in batch.rows), most_bytes + LEAF_BYTES)
 
 
 class V2StoreTests(SynchronousTestCase):

@@ -263,7 +263,7 @@ class ConsistencyTests(SynchronousTestCase):
                 {(Bucket.META, b"revision"): b"21"} | {(Bucket.LEASES, key): leases[key] for key in leases},
             )
         )
-        copy = StateCopy(Path(os.curdir), is_encrypted=False)
+        copy = StateCopy(Path(os.curdir), for_member=True, is_encrypted=False)
         self.addCleanup(copy.close)
         copy.begin(backend, 0)
         steps = 0
