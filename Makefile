@@ -131,6 +131,10 @@ bench: .venv/.dev etcd ## Compare a member with etcd on this machine, also under
 	$(PY) -m bench.polls
 	$(PY) -m bench.storages
 	$(PY) -m bench.kubernetes
+	$(PY) -m bench.instructions --features
+
+instructions: .venv/.dev ## Fail if a Put, a Range or a watch event needs 3 % more instructions than recorded. Needs valgrind.
+	$(PY) -m bench.instructions
 
 bench-large: .venv/.dev etcd ## Compare large requests and stores with etcd; three members must keep their leader.
 	$(PY) -m bench.large

@@ -1,0 +1,19 @@
+"""Counts the instructions of a Put, a Range and a watch event, and compares them with recorded figures.
+
+A real member runs under valgrind, with TLS, its WAL and SQLite. The clients run in another process and take turns with
+the member, whose clock they set. So the member does the same in every run, however busy the machine is. The kernel's
+instructions are not counted.
+"""
+
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parents[2]  # the checkout
+KEYS = 10_000  # also the number of Puts that are counted, after which the member updates its index by key
+
+# In the member's temporary directory:
+DATA = "data"
+SOCKET = "clients.sock"
+
+
+class CountError(Exception):
+    """The instructions cannot be counted."""

@@ -1,0 +1,153 @@
+"""Starts the process that is counted, connects clients to it, and lets the two sides take turns."""
+
+from __future__ import annotations
+
+import json
+import os
+import select
+import socket
+import ssl
+import subprocess
+import sys
+from collections import Counter
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import asdict
+from pathlib import Path
+
+from bench.instructions import DATA, ROOT, SOCKET, CountError
+from bench.instructions.stepped import MARK_PREFIX, Setup
+from twistedkv.protocols.grpc.client import GrpcClientConnection
+
+# Without its simulation of caches, cachegrind counts the same as callgrind, and is several times as fast.
+_VALGRIND = ("valgrind", "--tool=cachegrind", "--cache-sim=no", "--quiet", "--vgdb=no", "--log-file=valgrind.log")
+_ANSWER_TIMEOUT_S = 900  # only against a process that hangs
+_MAX_STEPS = 100  # for one exchange
+_READ_BYTES = 1 << 16
+
+
+class Driver:
+    """A member that runs only while its clients wait. Use it in a ``with`` block.
+
+    Args:
+        directory: for the member's files.
+    """
+
+    def __init__(self, directory: Path, setup: Setup) -> None:
+        self.directory = directory
+        self._setup = setup
+        self._links: dict[ssl.SSLSocket, GrpcClientConnection] = {}
+        self._opened = ExitStack()
+
+    def __enter__(self) -> Driver:
+        command = [sys.executable, "-m", "bench.instructions.stepped", json.dumps(asdict(self._setup))]
+        if not self._setup.counts_bytecodes:
+            command = [*_VALGRIND, f"--cachegrind-out-file={MARK_PREFIX}%p", *command]
+        self._process = subprocess.Popen(
+            command,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            cwd=self.directory,
+            env={"PATH": os.environ["PATH"], "PYTHONPATH": str(ROOT), "PYTHONHASHSEED": "0"},
+            text=True,
+        )
+        with ExitStack() as opened:
+            opened.enter_context(self._process)
+            opened.callback(self._process.kill)
+            self._answer()
+            self._opened = opened.pop_all()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._opened.close()
+
+    def connect(self) -> GrpcClientConnection:
+        """Open a connection with TLS and a client's certificate. What is written to it is sent by :meth:`run_until`."""
+        certificates = self.directory / DATA / "pki"
+        context = ssl.create_default_context(cafile=certificates / "ca.crt")
+        context.load_cert_chain(certificates / "client.crt", certificates / "client.key")
+        context.set_alpn_protocols(["h2"])
+        raw = socket.socket(socket.AF_UNIX)
+        raw.connect(f"/proc/{self._process.pid}/cwd/{SOCKET}")  # the real path may be too long for a socket
+        raw.setblocking(False)
+        link = context.wrap_socket(raw, server_hostname="localhost", do_handshake_on_connect=False)
+        self._opened.enter_context(link)
+        self.run_until(lambda: _shake_hands(link))
+        connection = GrpcClientConnection()
+        connection.start()
+        self._links[link] = connection
+        return connection
+
+    def run_until(self, is_done: Callable[[], bool]) -> None:
+        """Send what the clients have written, run the member, and pass its responses on, until ``is_done()``."""
+        for _ in range(_MAX_STEPS):
+            if is_done():
+                return
+            self.step()
+        raise CountError("the member does not answer while its clock stands still")
+
+    def step(self, seconds: float = 0) -> None:
+        """Do one round of :meth:`run_until`, and let ``seconds`` pass for the member."""
+        for link, connection in self._links.items():
+            output = connection.take_output()
+            if output:
+                link.sendall(output)
+        self._ask(f"step {seconds}")
+        readable, _, _ = select.select(self._links, [], [], 0)
+        for link in readable:
+            with suppress(ssl.SSLWantReadError):
+                while True:
+                    data = link.recv(_READ_BYTES)
+                    if not data:
+                        raise CountError("the member has closed a connection")
+                    self._links[link].receive(data)
+
+    @contextmanager
+    def counting(self) -> Iterator[Counter[str]]:
+        """At the end of the block, the result has what the member has executed in it, by function."""
+        counts: Counter[str] = Counter()
+        before = self._mark()
+        yield counts
+        counts.update(self._mark())
+        counts.subtract(before)
+
+    def _mark(self) -> Counter[str]:
+        return read_counts((self.directory / self._ask("mark")).read_text())
+
+    def _ask(self, command: str) -> str:
+        with suppress(BrokenPipeError):  # _answer() reports that
+            os.write(self._process.stdin.fileno(), f"{command}\n".encode())
+        return self._answer()
+
+    def _answer(self) -> str:
+        readable, _, _ = select.select([self._process.stdout], [], [], _ANSWER_TIMEOUT_S)
+        if not readable:
+            raise CountError(f"the member has not answered for {_ANSWER_TIMEOUT_S} s")
+        answer = self._process.stdout.readline().strip()
+        if not answer:
+            log = self.directory / "valgrind.log"
+            details = log.read_text() if log.exists() else ""
+            raise CountError(f"the member has ended with status {self._process.wait()}\n{details}".strip())
+        return answer
+
+
+def read_counts(text: str) -> Counter[str]:
+    """The counts by function in a file of cachegrind: each ``fn=NAME`` is followed by lines ``LINE COUNT``."""
+    counts: Counter[str] = Counter()
+    function = ""
+    for line in text.splitlines():
+        if line.startswith("fn="):
+            function = line.removeprefix("fn=")
+        elif line[:1].isdigit():
+            _, count = line.split()
+            counts[function] += int(count)
+    return counts
+
+
+def _shake_hands(link: ssl.SSLSocket) -> bool:
+    """Continue the handshake; returns whether it is complete."""
+    try:
+        link.do_handshake()
+    except ssl.SSLWantReadError:
+        return False
+    return True
