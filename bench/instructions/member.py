@@ -1,4 +1,4 @@
-"""The member that is counted. It has the services of a real process, but only one thread, and runs only when told to."""
+"""The member that is counted. It has the services of a real process, but one thread, and runs only when told to."""
 
 from __future__ import annotations
 
@@ -12,8 +12,13 @@ from typing import Any
 from twisted.internet.defer import Deferred, succeed
 from twisted.internet.epollreactor import EPollReactor
 from twisted.internet.task import deferLater
-from twisted.logger import FilteringLogObserver, LogLevel, LogLevelFilterPredicate, globalLogBeginner
-from twisted.logger import textFileLogObserver as text_observer
+from twisted.logger import (
+    FilteringLogObserver,
+    LogLevel,
+    LogLevelFilterPredicate,
+    globalLogBeginner,
+    textFileLogObserver,
+)
 
 from bench.instructions import DATA, KEYS, SOCKET, CountError
 from twistedkv.app.platform import Platform
@@ -53,7 +58,7 @@ class SteppedMember:
 
     def start(self, advance: Callable[[float], None]) -> None:
         """Run the member until it serves clients; ``advance`` lets time pass. Warnings go to standard error."""
-        warnings = FilteringLogObserver(text_observer(sys.stderr), [LogLevelFilterPredicate(LogLevel.warn)])
+        warnings = FilteringLogObserver(textFileLogObserver(sys.stderr), [LogLevelFilterPredicate(LogLevel.warn)])
         globalLogBeginner.beginLoggingTo([warnings], redirectStandardIO=False)
         ready: list[None] = []
         with GarbagePolicy(self._reactor).while_loading():
