@@ -19,8 +19,9 @@ from bench.instructions import DATA, ROOT, SOCKET, CountError
 from bench.instructions.stepped import MARK_PREFIX, Setup
 from twistedkv.protocols.grpc.client import GrpcClientConnection
 
-# Without its simulation of caches, cachegrind counts the same as callgrind, and is several times as fast.
+# Unlike callgrind, cachegrind does not follow calls, which would say little about Python code.
 _VALGRIND = ("valgrind", "--tool=cachegrind", "--cache-sim=no", "--quiet", "--vgdb=no", "--log-file=valgrind.log")
+_INHERITED = ("PATH", "LD_LIBRARY_PATH", "VALGRIND_LIB")  # other variables could change what Python or a library does
 _ANSWER_TIMEOUT_S = 900  # only against a process that hangs
 _MAX_STEPS = 100  # for one exchange
 _READ_BYTES = 1 << 16
@@ -43,12 +44,13 @@ class Driver:
         command = [sys.executable, "-m", "bench.instructions.stepped", json.dumps(asdict(self._setup))]
         if not self._setup.counts_bytecodes:
             command = [*_VALGRIND, f"--cachegrind-out-file={MARK_PREFIX}%p", *command]
+        inherited = {name: value for name, value in os.environ.items() if name in _INHERITED}
         self._process = subprocess.Popen(
             command,
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             cwd=self.directory,
-            env={"PATH": os.environ["PATH"], "PYTHONPATH": str(ROOT), "PYTHONHASHSEED": "0"},
+            env={**inherited, "PYTHONPATH": str(ROOT), "PYTHONHASHSEED": "0"},
             text=True,
         )
         with ExitStack() as opened:
