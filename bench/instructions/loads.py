@@ -38,7 +38,7 @@ WATCH_EVENT = "Watch event, 10 connections x 1"
 FEATURES = {
     "with encryption": Setup(options={"encryption-key-file": _KEY_FILE}),
     "with changes shipped to backups": Setup(options={"backup-dir": _BACKUPS}),
-    "without the checksums of rows": Setup(has_checksums=False),
+    "with each row's checksum computed twice": Setup(doubles_checksums=True),
 }
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import gc
 import sys
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from functools import partial
 from random import Random
 from typing import Any
@@ -25,6 +25,7 @@ from twistedkv.app.platform import Platform
 from twistedkv.app.process.garbage import GarbagePolicy
 from twistedkv.app.service import MemberService, use_monotonic_time
 from twistedkv.config.load import load_config
+from twistedkv.storage import checksums
 from twistedkv.storage.sql import backend, writer
 
 _OPTIONS = {
@@ -43,14 +44,14 @@ class SteppedMember:
 
     Args:
         options: by their flags.
-        has_checksums: if false, rows are written without checksums, for which a real member has no option.
+        doubles_checksums: compute the checksum of each row twice. That shows their cost, as they cannot be turned off.
     """
 
-    def __init__(self, options: Mapping[str, str], has_checksums: bool) -> None:
+    def __init__(self, options: Mapping[str, str], doubles_checksums: bool) -> None:
         # With the real interval, the load would have to be several times as long to include the index by key.
         _replace(backend, "INDEX_EVERY_ROWS", KEYS)
-        if not has_checksums:
-            _replace(writer, "with_checksums", _without_checksums)
+        if doubles_checksums:
+            _replace(writer, "with_checksums", _with_checksums_twice)
         self._reactor = EPollReactor()
         use_monotonic_time(self._reactor)
         config = load_config({**_OPTIONS, **options}, {})
@@ -125,5 +126,6 @@ def _replace(module: object, name: str, value: object) -> None:
     setattr(module, name, value)
 
 
-def _without_checksums(rows: Iterable[Sequence[Any]]) -> list[tuple[Any, ...]]:
-    return [(*row, None) for row in rows]
+def _with_checksums_twice(*arguments: Any) -> Any:
+    checksums.with_checksums(*arguments)
+    return checksums.with_checksums(*arguments)

@@ -30,7 +30,7 @@ class Setup:
     """How the member differs from one with the default options, and what is counted."""
 
     options: dict[str, str] = field(default_factory=dict)
-    has_checksums: bool = True
+    doubles_checksums: bool = False
     counts_bytecodes: bool = False  # otherwise valgrind counts instructions
 
 
@@ -95,7 +95,7 @@ def main() -> None:
     clock = StoppedClock()
     from bench.instructions.member import SteppedMember  # only now, so that it gets the stopped clocks
 
-    member = SteppedMember(setup.options, setup.has_checksums)
+    member = SteppedMember(setup.options, setup.doubles_checksums)
     member.start(clock.advance)
     mark = Bytecodes().mark if setup.counts_bytecodes else mark_instructions
     print("ready", flush=True)

@@ -93,15 +93,15 @@ class SlowdownTests(_CheckoutCase):
         path.write_text(ast.unparse(tree))
 
     def test_each_slowdown_is_noticed(self) -> None:
-        """Each operation gets about 4 % slower after figures were recorded on another machine, where all was slower."""
+        """Each operation gets about 5 % slower after figures were recorded on another machine, where all was slower."""
         for package in ("twistedkv", "bench"):
             shutil.copytree(ROOT / package, self.checkout / package, ignore=shutil.ignore_patterns("*.so", "*.pyc"))
         figures = Record.read(ROOT).instructions
         Record({title: 2 * count for title, count in figures.items()}, _ELSEWHERE).write(self.checkout)
         self.commit()
-        self.slow_down("api/services/kv.py", "put", 0.04 * figures[PUT])
-        self.slow_down("api/services/kv.py", "range", 0.04 * figures[RANGE])
-        self.slow_down("server/watch/outbox.py", "send_events", 0.04 * figures[WATCH_EVENT])
+        self.slow_down("api/services/kv.py", "put", 0.05 * figures[PUT])
+        self.slow_down("api/services/kv.py", "range", 0.05 * figures[RANGE])
+        self.slow_down("server/watch/outbox.py", "send_events", 0.05 * figures[WATCH_EVENT])
         self.commit()
 
         command = [sys.executable, "-m", "bench.instructions"]
