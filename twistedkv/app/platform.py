@@ -178,6 +178,8 @@ class Platform:
 
     def raft_config(self, config: Config, member_id: int) -> RaftConfig:
         """The parameters of Raft."""
+        from twistedkv.server.core.raftdriver import DEFER_MS
+
         return RaftConfig(
             id=member_id,
             random=Random(self.random.getrandbits(64)),
@@ -186,6 +188,7 @@ class Platform:
             answers_commits=False,  # saves about a fifth of the cost of a single put
             commits_alone=True,
             forgets_leader=config.replica,
+            busy_rounds=config.heartbeat_interval_ms // DEFER_MS,  # at a lower rate, deferring would save nothing
             max_uncommitted_bytes=_MAX_UNCOMMITTED_BYTES,
             max_inflight_bytes=_MAX_INFLIGHT_BYTES,
         )

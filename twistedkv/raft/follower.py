@@ -49,7 +49,8 @@ class Follower:
         state = self._state
         match message.type:
             case MessageType.HEARTBEAT:
-                self._on_heartbeat(message)
+                state.log.commit_to(message.commit)
+                self.send_status(message.context)
             case MessageType.SNAPSHOT:
                 index = state.log.last_index if self._restore(message.snapshot) else state.log.committed
                 state.send(Message(MessageType.APPEND_RESPONSE, message.sender, index=index))
@@ -66,10 +67,11 @@ class Follower:
             case _:
                 pass  # late responses to requests from an earlier role
 
-    def _on_heartbeat(self, message: Message) -> None:
+    def send_status(self, context: bytes = b"") -> None:
+        """Send the leader a response to a heartbeat. Without the context of one, it confirms no read."""
         state = self._state
-        state.log.commit_to(message.commit)
-        response = Message(MessageType.HEARTBEAT_RESPONSE, message.sender, context=message.context)
+        response = Message(MessageType.HEARTBEAT_RESPONSE, state.leader, context=context)
+        response.index = int(not state.has_clients)
         response.reject = state.is_full
         response.reject_hint = int(state.stuck is not Stuck.NO)
         state.send(response)

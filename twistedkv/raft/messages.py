@@ -95,7 +95,7 @@ class Message:
     sender: int = 0
     term: int = 0  # 0 in requests forwarded to the leader, which are valid in any term
     log_term: int = 0  # of the entry at index
-    index: int = 0
+    index: int = 0  # in a response to a heartbeat, where etcd neither sets nor reads it: 1 if the sender has no clients
     entries: Sequence[Entry] = ()
     commit: int = 0
     snapshot: Snapshot | None = None

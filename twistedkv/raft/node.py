@@ -102,6 +102,11 @@ class RaftNode(RaftState):
         return self._as_leader.pending_reads if self._as_leader else 0
 
     @property
+    def has_deferred(self) -> bool:
+        """Whether the driver should call :meth:`send_deferred` in a few milliseconds."""
+        return self._as_leader is not None and self._as_leader.has_deferred
+
+    @property
     def change_is_pending(self) -> bool:
         """Whether the log may have a membership change that is not applied yet. If so, a new one would be ignored."""
         if self._as_leader is not None:
@@ -203,6 +208,18 @@ class RaftNode(RaftState):
             self._as_leader.transfer(target)
         else:
             self._as_follower.transfer(target)
+
+    def send_deferred(self) -> None:
+        """Send the messages that a busy leader has held back, see :mod:`twistedkv.raft.leading.deferral`."""
+        if self._as_leader is not None:
+            self._as_leader.send_deferred()
+
+    def report_clients(self, has_clients: bool) -> None:
+        """Report whether this member has clients. If it has, the leader holds back no entries or commit indexes."""
+        is_first = has_clients and not self.has_clients
+        self.has_clients = has_clients
+        if is_first and self.leader not in (NO_MEMBER, self.config.id):
+            self._as_follower.send_status()  # the clients must not wait for the next heartbeat
 
     def report_unreachable(self, member: int) -> None:
         """Report that a message to ``member`` was lost."""

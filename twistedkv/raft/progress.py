@@ -37,9 +37,10 @@ class Progress:
         self.pending_snapshot = 0  # index of the snapshot being sent; only in state SNAPSHOT
         self.recent_active = False  # it has responded since the last CheckQuorum
         self.is_paused_by_probe = False  # probe: waiting for an answer; replicate: the window is full
-        # What its last response to a heartbeat has said. Members of etcd and of earlier releases say neither.
+        # What its last response to a heartbeat has said. Members of etcd never change these.
         self.is_stuck = False  # it cannot write or cannot apply
         self.is_full = False  # it drops appends until it has written or applied earlier ones
+        self.has_clients = True  # they may wait for its entries and its commit index
         self.max_inflight = max_inflight
         self.max_inflight_bytes = max_inflight_bytes
         # Last index and bytes of each unacknowledged append; only in state REPLICATE.

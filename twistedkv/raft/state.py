@@ -103,6 +103,7 @@ class RaftState:
         self.vote = hard_state.vote
         self.leader = NO_MEMBER
         self.stuck = Stuck.NO
+        self.has_clients = True  # see RaftNode.report_clients()
         self._state_index = NO_LIMIT  # see report_applied()
         self.progress: dict[int, Progress] = {}
         self.outbox = Outbox(config.id)

@@ -23,6 +23,7 @@ from twistedkv.raft.messages import Entry, Snapshot
 from twistedkv.raft.node import RaftNode
 from twistedkv.server.auth.tokens import Tokens
 from twistedkv.server.core.applyqueue import ApplyQueue
+from twistedkv.server.core.clients import ClientActivity
 from twistedkv.server.core.forwarded import ForwardedProposals
 from twistedkv.server.core.installer import SnapshotInstaller
 from twistedkv.server.core.leaseclock import LeaseClock
@@ -166,6 +167,14 @@ def build_member(
         installer=installer,
         tick_s=host.config.heartbeat_interval_ms / 1000,
     )
+    # Tells the leader whether any client of this member waits for new entries.
+    clients = ClientActivity(
+        node=wal.node,
+        applier=state.applier,
+        waiting=requests.waiting,
+        reads=requests.reads,
+        apply_wait=requests.apply_wait,
+    )
     # Passes proposals to the Raft node, and its decisions to the WAL, the other members and the apply queue.
     raft_driver = RaftDriver(
         node=wal.node,
@@ -177,6 +186,7 @@ def build_member(
         installer=installer,
         reactions=reactions,
         watchdog=watchdog,
+        clients=clients,
         write_batch=host.write_batch,
         clock=host.reactor,
         life=life,

@@ -150,6 +150,7 @@ class SimulatedPlatform(Platform):
         return replace(
             super().raft_config(config, member_id),
             answers_commits=random.random() < 0.2,
+            busy_rounds=random.choice([0, 2, 50]),
             max_uncommitted_bytes=random.choice([2000, 64 << 20]),
             max_size_per_message_bytes=random.choice([100, MESSAGE_BYTES]),
             max_inflight=random.choice([1, 4, 512]),

@@ -61,6 +61,7 @@ class Server:
             max_uncommitted_bytes=pick([3, NO_LIMIT]),
             pre_vote=self.cluster.pre_vote,
             answers_commits=pick([True, False]),
+            busy_rounds=pick([0, 2, NO_LIMIT]),
         )
         self.node = RaftNode(
             config,
@@ -188,8 +189,8 @@ class Cluster:
         node = server.node
         match random.choices(
             ["deliver", "lose", "repeat", "tick", "begin", "go on", "finish", "propose", "read", "kill", "compact",
-             "cut", "change", "transfer", "campaign"],
-            [300, 6, 8, 60, 150, 40, 150, 40, 20, 0.8, 5, 1, 2, 1, 0.5],
+             "cut", "change", "transfer", "campaign", "send deferred", "clients"],
+            [300, 6, 8, 60, 150, 40, 150, 40, 20, 0.8, 5, 1, 2, 1, 0.5, 30, 10],
         )[0]:  # fmt: skip
             case "deliver" if self.network:
                 self.deliver(self.network.pop(random.randrange(min(len(self.network), 6))))
@@ -213,6 +214,10 @@ class Cluster:
                 self.cut = set(random.sample(sorted(self.servers), random.randrange(3)))
             case "campaign":
                 node.campaign()
+            case "send deferred":
+                node.send_deferred()
+            case "clients":
+                node.report_clients(random.random() < 0.3)
             case kind:
                 try:
                     self.request(kind, node, number)

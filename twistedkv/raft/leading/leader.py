@@ -5,10 +5,11 @@ The rules are those of the Raft thesis; where it leaves a choice, those of etcd'
 
 from __future__ import annotations
 
-from collections.abc import Container, Sequence
+from collections.abc import Sequence
 
 from twistedkv.raft import confchange
 from twistedkv.raft.confchange import ConfChangeError
+from twistedkv.raft.leading.deferral import Pace
 from twistedkv.raft.leading.readindex import ReadIndex, ReadRequest
 from twistedkv.raft.leading.succession import Succession
 from twistedkv.raft.log import payload_bytes
@@ -29,6 +30,10 @@ class Leader:
         self._max_size_bytes = config.max_size_per_message_bytes
         self.uncommitted_bytes = 0  # payload of its entries that are not applied yet
         self._reads = ReadIndex()
+        self._read_pace = Pace(config.busy_rounds)
+        self._write_pace = Pace(config.busy_rounds)
+        self._has_unasked_voters = False  # the last round of reads has spared some, and may be unconfirmed
+        self._deferred: set[int] = set()  # members for which an append was held back
         self._succession = Succession(state, self._append_probe)
         self._heartbeat_elapsed = self._election_elapsed = 0  # ticks
         self.transferee = 0  # the member that leadership is being transferred to, or 0
@@ -88,6 +93,7 @@ class Leader:
             raise ProposalDropped("too many entries are not applied")
         self.uncommitted_bytes = ahead + size
         self._log.append(entries)
+        self._write_pace.begin_round()
         self.broadcast_append()
 
     def _append_probe(self) -> int:
@@ -127,9 +133,28 @@ class Leader:
 
     def broadcast_append(self) -> None:
         """Send all members their missing entries, or just the commit index."""
-        for member in self._state.progress:
-            if member != self._id:
+        for member, progress in self._state.progress.items():
+            if member != self._id and not self._maybe_defer(member, progress):
                 self.maybe_send_append(member)
+
+    def _maybe_defer(self, member: int, progress: Progress) -> bool:
+        """Leave this member's next append to :meth:`send_deferred` if no client waits for it. Returns whether it did."""
+        pace = self._write_pace
+        if progress.has_clients or not pace.is_busy or progress.state is not ProgressState.REPLICATE:
+            return False
+        if progress.next <= self._log.last_index and not pace.spares(member):
+            return False  # the quorum needs it
+        if self.change_is_pending:
+            return False  # a member that is being removed would not learn of that
+        self._deferred.add(member)
+        return True
+
+    def _send_missing(self, member: int, progress: Progress) -> None:
+        """Send a member the commit index if it lacks that, and as many entries as its window allows."""
+        if progress.sent_commit < min(self._log.committed, progress.next - 1):
+            self.maybe_send_append(member)
+        while progress.next <= self._log.last_index and self.maybe_send_append(member, send_if_empty=False):
+            pass
 
     def maybe_send_append(self, member: int, *, send_if_empty: bool = True) -> bool:
         """Send a member its next entries, or a snapshot if they are compacted. Returns whether anything was sent."""
@@ -183,6 +208,8 @@ class Leader:
             return False
         log.commit_to(index)
         self._reads.resume()
+        if self._write_pace.is_busy:
+            self._write_pace.reached([voter for voter in configuration.all_voters if progress[voter].match >= index])
         return True
 
     def commit_alone(self) -> None:
@@ -237,10 +264,8 @@ class Leader:
             progress.become_replicate()  # its log reaches far enough now, with or without the snapshot
         if self.maybe_commit():
             self.broadcast_append()
-        elif progress.sent_commit < min(self._log.committed, progress.next - 1):
-            self.maybe_send_append(sender)
-        while self.maybe_send_append(sender, send_if_empty=False):
-            pass  # fill the window
+        if not self._maybe_defer(sender, progress):
+            self._send_missing(sender, progress)
         if sender == self.transferee and progress.match == self._log.last_index:
             self._send_timeout_now(sender)
 
@@ -259,9 +284,12 @@ class Leader:
         progress.recent_active = True
         progress.is_full = message.reject
         progress.is_stuck = message.reject_hint != 0
+        progress.has_clients = message.index == 0
         progress.is_paused_by_probe = False
         if progress.match < self._log.last_index or progress.state is ProgressState.PROBE:
             self.maybe_send_append(message.sender)
+        elif progress.has_clients and message.sender in self._deferred:
+            self._send_missing(message.sender, progress)
         self._confirm_reads(message.sender, message.context)
 
     def report_unreachable(self, member: int) -> None:
@@ -282,15 +310,34 @@ class Leader:
 
     # --- time --------------------------------------------------------------------------------------
 
-    def heartbeat(self, skipped: Container[int] = ()) -> None:
+    def heartbeat(self) -> None:
         """Tell the other members that this node leads, and their part of the commit index (Raft §5.2)."""
-        context, committed = self._reads.context, self._log.committed
         for member, progress in self._state.progress.items():
-            if member != self._id and member not in skipped:
-                # Not more than the member is known to have: the rest of its log may differ.
-                commit = min(progress.match, committed)
-                self._state.send(Message(MessageType.HEARTBEAT, member, commit=commit, context=context))
-                progress.sent_commit = max(progress.sent_commit, commit)
+            if member != self._id:
+                self._send_heartbeat(member, progress)
+
+    def _send_heartbeat(self, member: int, progress: Progress) -> None:
+        # Not more than the member is known to have: the rest of its log may differ.
+        commit = min(progress.match, self._log.committed)
+        self._state.send(Message(MessageType.HEARTBEAT, member, commit=commit, context=self._reads.context))
+        progress.sent_commit = max(progress.sent_commit, commit)
+
+    @property
+    def has_deferred(self) -> bool:
+        """Whether :meth:`send_deferred` may have work."""
+        return self._has_unasked_voters or bool(self._deferred)
+
+    def send_deferred(self) -> None:
+        """Send the appends that were held back, and ask all voters if a read has waited since the last call."""
+        deferred, self._deferred = self._deferred, set()
+        for member, progress in self._state.progress.items():
+            if member in deferred:
+                self._send_missing(member, progress)
+        if self._reads.check_late() and self._has_unasked_voters:
+            self._read_pace.ask_all()
+            self._ask_voters()
+        elif not self._reads.context:
+            self._has_unasked_voters = False
 
     def tick(self) -> bool:
         """Advance the time by one tick. Returns False if this node must step down, because no quorum responds."""
@@ -305,6 +352,8 @@ class Leader:
         if self._heartbeat_elapsed >= config.heartbeat_ticks:
             self._heartbeat_elapsed = 0
             self.heartbeat()
+            self._read_pace.end_interval()
+            self._write_pace.end_interval()
         if not self.transferee:
             successor = self._succession.tick()
             if successor:
@@ -357,13 +406,27 @@ class Leader:
         if configuration.voters == {self._id} and not configuration.outgoing:
             self._complete(self._log.durable_commit, self._reads.take_waiting())
         else:
-            self._reads.begin(self._log.committed)
-            self.heartbeat(skipped=configuration.learners)  # their responses would confirm nothing
+            self._reads.begin(self._log.committed, self._id)
+            self._read_pace.begin_round()
+            self._ask_voters()
+
+    def _ask_voters(self) -> None:
+        """Ask for a confirmation of the last round. The responses of learners would confirm nothing."""
+        self._has_unasked_voters = False
+        learners = self._state.configuration.learners
+        for member, progress in self._state.progress.items():
+            if member == self._id or member in learners:
+                continue
+            if self._read_pace.spares(member):
+                self._has_unasked_voters = True
+            else:
+                self._send_heartbeat(member, progress)
 
     def _confirm_reads(self, sender: int, context: bytes) -> None:
         voters, outgoing = self._state.configuration.voters, self._state.configuration.outgoing
-        for index, requests in self._reads.acknowledge(sender, context, self._id, voters, outgoing):
-            self._complete(index, requests)
+        for confirmed in self._reads.acknowledge(sender, context, voters, outgoing):
+            self._read_pace.reached(confirmed.acknowledged)
+            self._complete(confirmed.index, confirmed.requests)
 
     @property
     def has_waiting_reads(self) -> bool:

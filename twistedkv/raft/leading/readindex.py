@@ -10,7 +10,7 @@ from __future__ import annotations
 import struct
 from collections import deque
 from collections.abc import Collection
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import NamedTuple
 
 from twistedkv.raft.quorum import VoteResult, joint_vote
@@ -28,11 +28,13 @@ class ReadRequest(NamedTuple):
 
 
 @dataclass(slots=True)
-class _Round:
+class Round:
+    """The reads that share one confirmation."""
+
     number: int
     index: int  # the commit index at the start of the round
     requests: list[ReadRequest]
-    acknowledged: dict[int, bool] = field(default_factory=dict)
+    acknowledged: dict[int, bool]  # True for each member that has confirmed it, including the leader
 
 
 class ReadIndex:
@@ -42,8 +44,9 @@ class ReadIndex:
         self.waiting: list[ReadRequest] = []  # reads for the next round
         self.count = 0  # of all pending reads
         self._postponed: list[ReadRequest] = []  # until resume()
-        self._rounds = deque[_Round]()
+        self._rounds = deque[Round]()
         self._number = 0
+        self._checked = 0  # the number at the last check_late()
 
     def add(self, request: ReadRequest, *, postpone: bool) -> None:
         """Add a read for the next round, or with ``postpone`` for the first round after :meth:`resume`."""
@@ -63,11 +66,16 @@ class ReadIndex:
         self.count -= len(waiting)
         return waiting
 
-    def begin(self, committed: int) -> None:
+    def begin(self, committed: int, node_id: int) -> None:
         """Start a round for all waiting reads."""
         self._number += 1
-        self._rounds.append(_Round(self._number, committed, self.waiting))
+        self._rounds.append(Round(self._number, committed, self.waiting, {node_id: True}))
         self.waiting = []
+
+    def check_late(self) -> bool:
+        """Whether a round that had begun before the last call is still unconfirmed."""
+        checked, self._checked = self._checked, self._number
+        return bool(self._rounds) and self._rounds[0].number <= checked
 
     @property
     def context(self) -> bytes:
@@ -75,9 +83,9 @@ class ReadIndex:
         return _NUMBER.pack(self._rounds[-1].number) if self._rounds else b""
 
     def acknowledge(
-        self, sender: int, context: bytes, node_id: int, voters: Collection[int], outgoing: Collection[int]
-    ) -> list[tuple[int, list[ReadRequest]]]:
-        """Record the response to a heartbeat. Returns index and requests of each round that a quorum has now confirmed.
+        self, sender: int, context: bytes, voters: Collection[int], outgoing: Collection[int]
+    ) -> list[Round]:
+        """Record the response to a heartbeat. Returns the rounds that a quorum has now confirmed.
 
         A response to a later round also confirms the earlier ones.
         """
@@ -90,9 +98,9 @@ class ReadIndex:
         for position, pending in enumerate(self._rounds):
             if pending.number <= number:
                 pending.acknowledged[sender] = True
-                if joint_vote(voters, outgoing, pending.acknowledged | {node_id: True}) is VoteResult.WON:
+                if joint_vote(voters, outgoing, pending.acknowledged) is VoteResult.WON:
                     done = position + 1
         confirmed = [self._rounds.popleft() for _ in range(done)]
         for pending in confirmed:
             self.count -= len(pending.requests)
-        return [(pending.index, pending.requests) for pending in confirmed]
+        return confirmed

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from typing import Final
 
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
@@ -23,6 +24,7 @@ from twistedkv.protocols.sockets.writebatch import WriteBatch
 from twistedkv.raft.messages import Entry, EntryType, ProposalDropped, ReadState, Ready, Snapshot, SoftState
 from twistedkv.raft.node import RaftNode
 from twistedkv.server.core.applyqueue import ApplyQueue
+from twistedkv.server.core.clients import ClientActivity
 from twistedkv.server.core.installer import SnapshotInstaller
 from twistedkv.server.core.lifecycle import Lifecycle
 from twistedkv.server.core.proposals import Proposals
@@ -32,6 +34,8 @@ from twistedkv.server.core.replication import Replication
 from twistedkv.server.core.watchdog import Watchdog
 from twistedkv.server.persistence.walwriter import WALWriter
 from twistedkv.storage.backend import BackendError
+
+DEFER_MS: Final = 2  # for which a busy leader holds back the messages that no client waits for
 
 _log = Logger()
 
@@ -49,6 +53,7 @@ class RaftDriver:
     installer: SnapshotInstaller
     reactions: Reactions
     watchdog: Watchdog
+    clients: ClientActivity
     write_batch: WriteBatch
     clock: IReactorTime
     life: Lifecycle
@@ -58,6 +63,7 @@ class RaftDriver:
         self._ownership = self.writer.ownership
         self._forwarded = self.replication.forwarded
         self._applied_early: Ready | None = None  # the current batch, if its committed entries are being applied
+        self._is_deferring = False  # _send_deferred() is scheduled
         self._ticker = LoopingCall(self.tick)
         self._ticker.clock = self.clock
 
@@ -80,6 +86,7 @@ class RaftDriver:
         """Advance the Raft clock by one tick."""
         self.watchdog.tick()
         self.reactions.tick()
+        self.clients.tick()
         if self._ownership is not None and not self._ownership.is_certain:
             self._ownership.confirm()
             return
@@ -96,6 +103,8 @@ class RaftDriver:
         if self._ownership is not None and not self._ownership.is_certain:
             return  # the next confirmation or tick continues
         try:
+            if not self.node.has_clients:
+                self.clients.check()
             with self.write_batch:
                 if self._busy:
                     self._send_unsynced()
@@ -115,7 +124,7 @@ class RaftDriver:
                 # Before ready(), so that one message has both the entries and the commit index.
                 self.proposals.propose_pending()
             if not node.has_ready():
-                return
+                break
             ready = node.ready()
             if ready.soft_state is not None:
                 self._on_soft_state(ready.soft_state)
@@ -131,6 +140,21 @@ class RaftDriver:
                 if ready.hard_state is not None:
                     self.writer.note(ready.hard_state)
                 self._handle(ready)
+        self._schedule_deferred()
+
+    def _schedule_deferred(self) -> None:
+        if not self._is_deferring and self.node.has_deferred and not self.life.stopped:
+            self._is_deferring = True
+            self.life.later(DEFER_MS / 1000, self._send_deferred)
+
+    def _send_deferred(self) -> None:
+        self._is_deferring = False
+        try:
+            self.node.send_deferred()
+        except Exception:
+            self.life.halt(Failure())
+        else:
+            self.run()
 
     def _write(self, ready: Ready) -> None:
         """Write a batch to the WAL.
@@ -174,6 +198,7 @@ class RaftDriver:
         if messages:
             self.replication.send(messages)
         self._answer_reads(read_states)
+        self._schedule_deferred()
 
     def _answer_reads(self, read_states: Sequence[ReadState]) -> None:
         """Serve reads that the quorum has confirmed, as soon as the state has reached their index."""

@@ -1,0 +1,59 @@
+"""Which messages a busy leader holds back, because no client waits for them.
+
+A request needs only a quorum. So a leader that has many requests in each heartbeat interval sends them at once only to
+the voters that were the quickest last time. The driver calls :meth:`~twistedkv.raft.node.RaftNode.send_deferred` a few
+milliseconds later, which makes up for the rest:
+
+* The other voters are asked to confirm a read if the quickest ones are late.
+* A member without clients gets the entries and the commit index that it lacks, in one message and for one disk write.
+  Members that have clients, or do not say whether they have any, get both at once.
+
+Raft allows any message to be delayed, so none of this affects safety. If the driver's call does not come, the next
+heartbeat has the same effect.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+
+class Pace:
+    """How often a leader needs a quorum for one purpose, and which voters it asks first.
+
+    Args:
+        busy_rounds: see :attr:`~twistedkv.raft.config.RaftConfig.busy_rounds`.
+
+    Attributes:
+        is_busy: whether there were that many rounds in this heartbeat interval or in the last one.
+    """
+
+    def __init__(self, busy_rounds: int) -> None:
+        self.is_busy = False
+        self._busy_rounds = busy_rounds
+        self._rounds = 0  # in this heartbeat interval
+        self._quickest: Collection[int] = ()  # the voters of the last quorum; empty if all members are asked
+
+    def begin_round(self) -> None:
+        """Count a batch of requests, before its messages are sent."""
+        if not self._rounds:
+            self.ask_all()  # or a voter that is much quicker than the chosen ones would never get to show it
+        self._rounds += 1
+        if self._rounds >= self._busy_rounds:
+            self.is_busy = True
+
+    def reached(self, quorum: Collection[int]) -> None:
+        """These voters were the first to answer."""
+        self._quickest = quorum
+
+    def ask_all(self) -> None:
+        """Spare no member until the next quorum is reached."""
+        self._quickest = ()
+
+    def spares(self, member: int) -> bool:
+        """Whether a round is expected to reach its quorum without this member."""
+        return self.is_busy and bool(self._quickest) and member not in self._quickest
+
+    def end_interval(self) -> None:
+        """A heartbeat interval has passed."""
+        self.is_busy = self._rounds >= self._busy_rounds
+        self._rounds = 0
