@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
 from twisted.internet.address import IPv4Address
@@ -72,6 +72,9 @@ class FakeReceiver:
 
     def received(self, message: Message) -> None:
         self.messages.append(message)
+
+    def received_all(self, messages: Sequence[Message]) -> None:
+        self.messages += messages
 
     def snapshot_begin(self, message: Message, crc32c: int | None) -> SnapshotSink:
         self.checksums.append(crc32c)

@@ -30,6 +30,7 @@ from twistedkv.protocols.peer.interfaces import Transport
 from twistedkv.protocols.peer.receiver import Receiver
 from twistedkv.protocols.sockets.writebatch import WriteBatch
 from twistedkv.raft.config import RaftConfig
+from twistedkv.raft.log import NO_LIMIT
 from twistedkv.raft.messages import Entry, EntryType, HardState, Message, MessageType
 from twistedkv.server.auth.tokens import SimpleTokens
 from twistedkv.server.builder import MemberStorage, build_member
@@ -218,6 +219,7 @@ class Station:
         self.worker: InlineWorker = HeldWorker()
         self.value_cache_bytes = 1 << 20
         self.wal_type = WAL
+        self.busy_rounds = NO_LIMIT  # see RaftConfig
         self.slicing: dict[str, Any] = {}  # arguments of the Slicer; by default all slices run at once
         self.failures: list[BaseException] = []
         self.clock: ProcessClock
@@ -252,7 +254,13 @@ class Station:
         self.member = build_member(
             host,
             storage,
-            RaftConfig(self.member_id, Random(self.member_id), commits_alone=True, forgets_leader=config.replica),
+            RaftConfig(
+                self.member_id,
+                Random(self.member_id),
+                commits_alone=True,
+                forgets_leader=config.replica,
+                busy_rounds=self.busy_rounds,
+            ),
             SimpleTokens(clock.seconds),
         )
         return self.member

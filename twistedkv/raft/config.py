@@ -31,8 +31,8 @@ class RaftConfig:
     # Whether a learner forgets a leader that is silent for an election timeout, as a voter does when it campaigns.
     # etcd's learners do not, so they cannot tell their clients that they are cut off.
     forgets_leader: bool = False
-    # With this many batches of proposals, or of reads, in a heartbeat interval, a leader holds back the messages that no
-    # client waits for, unlike in etcd. See :mod:`twistedkv.raft.leading.deferral`.
+    # With this many batches of proposals, or of reads, in a heartbeat interval, a leader holds back the messages that
+    # no client waits for, unlike in etcd. See :mod:`twistedkv.raft.leading.deferral`.
     busy_rounds: int = NO_LIMIT
 
     def __post_init__(self) -> None:

@@ -53,6 +53,8 @@ def majority_vote(voters: Collection[int], votes: Mapping[int, bool]) -> VoteRes
 
 def joint_vote(incoming: Collection[int], outgoing: Collection[int], votes: Mapping[int, bool]) -> VoteResult:
     """Won if both sets of voters agree, lost if one rejects (Raft §6)."""
+    if not outgoing:
+        return majority_vote(incoming, votes)
     results = majority_vote(incoming, votes), majority_vote(outgoing, votes)
     if VoteResult.LOST in results:
         return VoteResult.LOST

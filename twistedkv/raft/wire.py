@@ -69,31 +69,27 @@ def _encode_entries(entries: Sequence[Entry]) -> list[bytes]:
 def encode_message(message: Message, encoder: EntryEncoder | None = None) -> bytes:
     """Encode a raftpb.Message. The ``encoder`` caches entries that are sent to several members."""
     number = _number
-    parts = [
-        b"\x08%b\x10%b\x18%b\x20%b\x28%b\x30%b"
-        % (
-            number(message.type),
-            number(message.to),
-            number(message.sender),
-            number(message.term),
-            number(message.log_term),
-            varint(message.index),
-        )
-    ]
+    parts = [_head(message.type, message.to, message.sender, message.term, message.log_term), number(message.index)]
     if message.entries:
         entries = message.entries
         for entry in _encode_entries(entries) if encoder is None else encoder.encode(entries):
             parts += (b"\x3a", number(len(entry)), entry)
-    parts += (b"\x40", varint(message.commit))
+    parts += (b"\x40", number(message.commit))
     if message.snapshot is None:
         parts.append(_NO_SNAPSHOT)
     else:
         snapshot = _encode_snapshot(message.snapshot)
         parts += (b"\x4a", varint(len(snapshot)), snapshot)
-    parts += (b"\x50\x01\x58" if message.reject else b"\x50\x00\x58", varint(message.reject_hint))
+    parts += (b"\x50\x01\x58" if message.reject else b"\x50\x00\x58", number(message.reject_hint))
     if message.context:
         parts += (b"\x62", number(len(message.context)), message.context)
     return b"".join(parts)
+
+
+@lru_cache(256)
+def _head(kind: MessageType, to: int, sender: int, term: int, log_term: int) -> bytes:
+    """The fields that rarely change, and the tag of the index."""
+    return b"\x08%b\x10%b\x18%b\x20%b\x28%b\x30" % tuple(map(varint, (kind, to, sender, term, log_term)))
 
 
 def _encode_snapshot(snapshot: Snapshot) -> bytes:
@@ -116,9 +112,10 @@ def decode_message(data: bytes) -> Message:
         decoded = _parse_message(data)
     except ProtobufDecodeError as error:
         raise DecodeError(f"invalid Raft message: {error}") from error
-    kind = _TYPES.get(decoded.type)
-    if kind is None or not decoded.HasField("type"):
+    kind = _TYPES.get(decoded.type)  # a missing or unknown type is parsed as 0, which members do not send
+    if kind is None:
         raise UnknownTypeError(f"unexpected message type {decoded.type}, or an unknown one")
+    entries = decoded.entries
     return Message(
         kind,
         decoded.to,
@@ -126,7 +123,7 @@ def decode_message(data: bytes) -> Message:
         decoded.term,
         decoded.logTerm,
         decoded.index,
-        [_entry(entry) for entry in decoded.entries] or (),
+        [_entry(entry) for entry in entries] if entries else (),
         decoded.commit,
         _snapshot(decoded.snapshot) if kind is MessageType.SNAPSHOT else None,
         decoded.reject,

@@ -276,7 +276,10 @@ class SimulatedTransport:
                 if message.sender not in self._peers:
                     self.add_remote(message.sender, ())
                 network.note("deliver", self.me, message)
-                self.receiver.received(message)
+                if len(batch) == 1:
+                    self.receiver.received_all([message])
+                else:
+                    self.receiver.received(message)
 
     def _tell_removed(self, member_id: int) -> None:
         """Tell a removed member that it was removed, if it can be reached."""

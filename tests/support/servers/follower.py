@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from random import Random
 from typing import Any
@@ -92,6 +92,10 @@ class Follower:
         return waiting.addTimeout(timeout_s, self._reactor)
 
     # What the transport tells.
+
+    def received_all(self, messages: Sequence[Message]) -> None:
+        for message in messages:
+            self.received(message)
 
     def received(self, message: Message) -> None:
         self.messages.append(message)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from twisted.internet.defer import Deferred, succeed
@@ -134,6 +135,10 @@ class Fetcher:
             self._incoming.delete(self._outcome.path)
 
     # --- see Receiver ----------------------------------------------------------------------------------
+
+    def received_all(self, messages: Sequence[Message]) -> None:
+        for message in messages:
+            self.received(message)
 
     def received(self, message: Message) -> None:
         if self._is_stopped or self._outcome is not None:

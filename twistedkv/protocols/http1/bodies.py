@@ -71,6 +71,12 @@ class ChunkedBody:
     def feed(self, data: bytes) -> bytes:
         if self._held:
             data, self._held = self._held + data, b""
+        elif not self._left and not self._after_chunk and self._trailer_bytes is None:
+            # Between members, the data is usually exactly one chunk.
+            start = data.find(b"\r\n") + 2
+            size = len(data) - start - 2
+            if size > 0 and data[:start] == b"%x\r\n" % size and data[-2:] == b"\r\n":
+                return data[start:-2]
         pieces: list[bytes] = []
         position, end = 0, len(data)
         while position < end and not self.done:

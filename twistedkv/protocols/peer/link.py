@@ -84,19 +84,23 @@ class PeerLink:
 
     def send(self, messages: list[Message]) -> None:
         """Send messages on the streams that are open; without any, post them."""
-        appends = self._writers.get(StreamKind.APPENDS)
-        others = self._writers.get(StreamKind.MESSAGES)
-        if appends is not None:
-            append = MessageType.APPEND
-            self._send_by(appends, [message for message in messages if message.type is append])
-            messages = [message for message in messages if message.type is not append]
-        elif others is not None:
-            self._note_appends(messages)
-        self._send_by(others, messages)
+        append_writer = self._writers.get(StreamKind.APPENDS)
+        writer = self._writers.get(StreamKind.MESSAGES)
+        appends: list[Message] = []
+        others: list[Message] = []
+        for message in messages:
+            if message.type is MessageType.APPEND and append_writer is not None:
+                appends.append(message)
+            else:
+                others.append(message)
+        if appends:
+            self._send_by(append_writer, appends)
+        if append_writer is None and writer is not None:
+            self._note_appends(others)
+        if others:
+            self._send_by(writer, others)
 
     def _send_by(self, writer: StreamWriter | None, messages: list[Message]) -> None:
-        if not messages:
-            return
         if writer is not None:
             dropped = writer.send(messages)
         else:

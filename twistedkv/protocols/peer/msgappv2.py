@@ -19,7 +19,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Iterator
-from enum import Enum
+from enum import StrEnum
 from typing import Final
 
 from twistedkv.protocols.http1.bodies import InvalidDataError
@@ -44,7 +44,7 @@ _COUNT_BYTES: Final = 1 + 8  # type and count
 _MIN_ENTRY_BYTES: Final = 8  # an empty entry still has its length
 
 
-class StreamKind(Enum):
+class StreamKind(StrEnum):
     """The kinds of streams; the value is part of the URL path."""
 
     APPENDS = "msgapp"

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Protocol
 
 from twisted.internet.defer import Deferred
@@ -29,6 +29,9 @@ class Receiver(Protocol):
 
     def received(self, message: Message) -> None:
         """Handle a message to us, from a current member of this cluster."""
+
+    def received_all(self, messages: Sequence[Message]) -> None:
+        """Handle the messages of one read from a stream. The member may send its answers before this returns."""
 
     def snapshot_begin(self, message: Message, crc32c: int | None) -> SnapshotSink:
         """Start receiving a snapshot. The sink passes ``message`` to Raft when it is complete.

@@ -273,9 +273,10 @@ class StreamReader:
             return
         self._heard_s = self._dialler.reactor.seconds()
         self._observer.received_bytes(self._remote, len(data))
-        own, remote, received = self._identity.member_id, self._remote, self._receiver.received
+        own, remote = self._identity.member_id, self._remote
         self._append_bytes += len(data)
         appends = 0
+        messages: list[Message] = []
         for message in self._decoder.feed(data):
             kind = message.type
             if (message.sender != remote and kind not in _ON_BEHALF) or kind is MessageType.SNAPSHOT:
@@ -285,11 +286,13 @@ class StreamReader:
                 self._observer.receive_failed(remote)
                 continue
             appends += kind is MessageType.APPEND
-            received(message)
+            messages.append(message)
         if appends:
             self._observer.appends_received(remote, self._append_bytes, appends)
         if appends or self._kind is not StreamKind.APPENDS:
             self._append_bytes = 0
+        if messages:
+            self._receiver.received_all(messages)
 
     def end(self) -> None:
         """The response has ended, which happens only if the peer refuses the stream."""

@@ -138,7 +138,7 @@ class Leader:
                 self.maybe_send_append(member)
 
     def _maybe_defer(self, member: int, progress: Progress) -> bool:
-        """Leave this member's next append to :meth:`send_deferred` if no client waits for it. Returns whether it did."""
+        """Leave this member's next append to :meth:`send_deferred` if no client waits for it; True if it did."""
         pace = self._write_pace
         if progress.has_clients or not pace.is_busy or progress.state is not ProgressState.REPLICATE:
             return False

@@ -19,7 +19,7 @@ class Lifecycle:
 
     Args:
         on_failure: called once by :meth:`halt`, after the member has stopped.
-        drive: called once in each reactor iteration that follows a :meth:`wake`.
+        drive: called once in each reactor iteration that follows a :meth:`wake`, and by :meth:`drive_now`.
     """
 
     def __init__(
@@ -73,6 +73,11 @@ class Lifecycle:
         """Run the drive loop in the next reactor iteration. Several calls before that run it once."""
         if self._wakeup is None and not self.stopped:
             self._wakeup = self._clock.callLater(0, self._on_turn)
+
+    def drive_now(self) -> None:
+        """Run the drive loop at once, unless it is about to run anyway. Never call this from within the loop."""
+        if self._wakeup is None and not self.stopped:
+            self._drive()
 
     def _on_turn(self) -> None:
         self._wakeup = None

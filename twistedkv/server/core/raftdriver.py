@@ -63,6 +63,7 @@ class RaftDriver:
         self._ownership = self.writer.ownership
         self._forwarded = self.replication.forwarded
         self._applied_early: Ready | None = None  # the current batch, if its committed entries are being applied
+        self._is_upkeep_due = True  # the apply queue gets the next batch even if it has nothing to apply
         self._is_deferring = False  # _send_deferred() is scheduled
         self._ticker = LoopingCall(self.tick)
         self._ticker.clock = self.clock
@@ -87,6 +88,7 @@ class RaftDriver:
         self.watchdog.tick()
         self.reactions.tick()
         self.clients.tick()
+        self._is_upkeep_due = True
         if self._ownership is not None and not self._ownership.is_certain:
             self._ownership.confirm()
             return
@@ -226,7 +228,10 @@ class RaftDriver:
         if self._incoming.waiting:
             taken = self.node.log.snapshot
             self._incoming.drop_but(0 if taken is None else taken.meta.index)
-        if committed or not ready.entries:  # new entries alone do not change the state
+        # After each batch, the apply queue also looks after the cache, the database and the WAL. Doing that for each
+        # heartbeat of a read would take a fifth of the read's time.
+        if committed or (self._is_upkeep_due and not ready.entries):
+            self._is_upkeep_due = False
             self.apply_queue.add(committed)
 
     def _on_soft_state(self, state: SoftState) -> None:
@@ -235,6 +240,7 @@ class RaftDriver:
             self.proposals.leader_began()
             _log.info("member {leader:x} is the leader of term {term}", leader=state.leader, term=self.node.term)
         self.reactions.role_changed(state)
+        self._is_upkeep_due = True
 
     async def _install(self, ready: Ready, snapshot: Snapshot) -> None:
         """Replace the state with a snapshot. No batches are processed until this is done."""
@@ -248,5 +254,6 @@ class RaftDriver:
             return
         with self.write_batch:
             self.replication.restored()
+            self._is_upkeep_due = True  # reads may wait for the new state
             self._handle(ready)
             self._run()

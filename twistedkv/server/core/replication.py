@@ -70,12 +70,13 @@ class Replication:
 
     def send(self, messages: Sequence[Message]) -> None:
         """Send Raft messages, including snapshots."""
-        if any(message.type is MessageType.SNAPSHOT for message in messages):
-            for message in messages:
-                if message.type is MessageType.SNAPSHOT:
-                    self._outgoing.send(message)
-            messages = [message for message in messages if message.type is not MessageType.SNAPSHOT]
-        self._peers.send(messages if len(messages) <= len(self.committed.members) else _without_overtaken(messages))
+        others: list[Message] = []
+        for message in messages:
+            if message.type is MessageType.SNAPSHOT:
+                self._outgoing.send(message)
+            else:
+                others.append(message)
+        self._peers.send(others if len(others) <= len(self.committed.members) else _without_overtaken(others))
 
     def members_committed(self, entry: Entry) -> None:
         """Tell Raft and the transport about a committed membership change, before it is applied.
@@ -127,6 +128,15 @@ class Replication:
     # --- from the transport; see Receiver ----------------------------------------------------------
 
     def received(self, message: Message) -> None:
+        self._step(message)
+        self.life.wake()
+
+    def received_all(self, messages: Sequence[Message]) -> None:
+        for message in messages:
+            self._step(message)
+        self.life.drive_now()
+
+    def _step(self, message: Message) -> None:
         if self.life.stopped or (self.ownership is not None and not self.ownership.is_certain):
             return
         try:
@@ -138,8 +148,6 @@ class Replication:
                 self.node.step(message)
         except Exception:
             self.life.halt(Failure())
-        else:
-            self.life.wake()
 
     def snapshot_begin(self, message: Message, crc32c: int | None) -> Receiving:
         return self.incoming.begin(message, crc32c, self.received)
