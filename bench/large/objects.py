@@ -7,17 +7,19 @@ from random import Random
 from typing import NamedTuple
 
 from bench.large.client import Connections, expect
-from bench.large.dataset import MAX_VALUE_BYTES, DataSet, Row, in_transactions, value_of
+from bench.large.dataset import MAX_VALUE_BYTES, DataSet, Row, in_transactions, range_of, value_of
 from bench.large.deployment import Deployment
 from bench.objects import write_if_unchanged
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.keys import prefix_end
-from twistedkv.pb.kv_pb2 import Event
+from twistedkv.pb.kv_pb2 import Event, KeyValue
 
 _PREFIX = b"/registry/objects/"
+_HALF = _PREFIX + b"0/"
 _OBJECTS = 84_000
 _PUTS_PER_TXN = 50
 _WRITERS = 16
+_PAGE = 500  # as Kubernetes lists
 
 
 class _Update(NamedTuple):
@@ -32,6 +34,13 @@ def _key_of(number: int) -> bytes:
 
 def _value_of(number: int, version: int) -> bytes:
     return value_of(number + version, 500_000 if number % 499 == 0 else 2_000 + number * 7919 % 18_000)
+
+
+def _check_half(pairs: Sequence[KeyValue], versions: Sequence[int]) -> None:
+    numbers = range(0, len(versions), 2)
+    expect("number of objects", len(pairs), len(numbers))
+    for pair, number in zip(pairs, numbers, strict=True):
+        expect("object", (pair.key, pair.value), (_key_of(number), _value_of(number, versions[number])))
 
 
 class Objects(DataSet):
@@ -57,10 +66,24 @@ class Objects(DataSet):
 
     def list_half(self) -> None:
         self._fill(_OBJECTS)
-        pairs, numbers = self.measure_range(_PREFIX + b"0/").kvs, range(0, len(self._versions), 2)
-        expect("number of objects", len(pairs), len(numbers))
-        for pair, number in zip(pairs, numbers, strict=True):
-            expect("object", (pair.key, pair.value), (_key_of(number), _value_of(number, self._versions[number])))
+        _check_half(self.measure_range(_HALF).kvs, self._versions)
+
+    def list_in_pages(self) -> None:
+        """As in Kubernetes, the later pages have the revision of the first one, although objects have changed."""
+        self._fill(_OBJECTS)
+        request, versions = range_of(_HALF, limit=self.scaled(_PAGE)), self._versions[:]
+        pages = [self.call(request)]
+        request.revision = pages[0].header.revision
+        with self.connections() as connections:
+            self._update(connections)
+        self.deployment.settle(writes=True)
+        with self.measuring():
+            while pages[-1].more:
+                request.key = pages[-1].kvs[-1].key + b"\0"
+                pages.append(self.call(request))
+        pairs = [pair for page in pages for pair in page.kvs]
+        _check_half(pairs, versions)
+        expect("counts", [page.count for page in pages], list(range(len(pairs), 0, -request.limit)))
 
     def update(self) -> None:
         self._fill(_OBJECTS)
@@ -129,6 +152,7 @@ class Objects(DataSet):
         Row("update", "1 GB: 5,000 updates", update),
         Row("update-watched", "the same with a `prev_kv` watcher", update_watched),
         Row("replay", "a `prev_kv` watcher replays them", replay),
+        Row("pages", "1 GB: list 500 MB in pages, 5,000 updates ago", list_in_pages),
     )
 
 

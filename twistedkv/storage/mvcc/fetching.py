@@ -5,6 +5,7 @@ The functions return :data:`~twistedkv.slices.Steps` that yield a :class:`Query`
 
 from __future__ import annotations
 
+from array import array
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import partial
 from typing import Any, Final, NamedTuple
@@ -19,6 +20,8 @@ META_COMPACTED: Final = b"compact_revision"  # decimal; revisions below it canno
 
 PAGE_KEYS: Final = 10_000  # of an old revision in one query; writes and other reads wait for it
 _ASSUMED_BYTES: Final = 32 << 10  # of a value whose length a plugin does not tell
+_SMALL_BYTES: Final = 32 << 10  # of a value that may be read before memory is reserved for it
+_KEYS_PER_LOOKUP: Final = 32  # reading so many keys of a range takes as long as looking up a single one
 
 
 class Query(NamedTuple):
@@ -27,6 +30,17 @@ class Query(NamedTuple):
     run: Callable[[Backend], Any]
     revision: int
     size_bytes: int = 0  # about how much memory the answer takes; only the reads of clients need it
+
+
+class OldRange(NamedTuple):
+    """The keys that a request needs of an old revision."""
+
+    key: bytes
+    range_end: bytes
+    revision: int
+    limit: int  # 0 for all keys; negative to count only
+    total: int | None  # the number of keys in the range, if it is known
+    has_values: bool  # whether the response has them
 
 
 class RowsGoneError(Exception):
@@ -118,21 +132,71 @@ def chunks_of(columns: KeyColumns, size: int) -> Iterator[Chunk]:
         yield Chunk.of_columns(keys[part], [column[part] for column in numbers])
 
 
-def keys_at(
-    key: bytes, range_end: bytes, revision: int, limit: int, total: int | None, size: SliceSize
-) -> Steps[tuple[list[Chunk], int]]:
-    """The first ``limit`` keys of a range at an old revision, or all if it is 0, and the number of keys in the range.
-
-    Args:
-        limit: negative to count only.
-        total: the number of keys in the range, if it is known.
+def key_at(wanted: OldRange) -> Steps[list[Chunk]]:
+    """A single key at an old revision, if it existed. A small value comes with it, which saves a second query.
 
     Raises:
         RevisionGoneError: the revision has been compacted.
     """
+    chunks: list[Chunk] = yield Query(partial(_read_key, wanted), wanted.revision)
+    return chunks
+
+
+def _read_key(wanted: OldRange, backend: Backend) -> list[Chunk]:
+    chunks, _, _ = _page(wanted.key, b"", wanted.revision, 1, False, 1, backend)
+    for chunk in chunks:
+        if wanted.has_values and chunk.numbers[VALUE_BYTES] <= _SMALL_BYTES:
+            revision = chunk.numbers[REVISION]
+            chunk.pairs = [read_pairs(backend, [revision]).get(revision)]
+    return chunks
+
+
+def rewind(chunk: Chunk, revision: int) -> Steps[None]:
+    """Give the keys that were put after an old revision the numbers that they had then, and no pairs.
+
+    The chunk must have all keys of that revision from its first to its last one.
+
+    Raises:
+        RowsGoneError: the revision has been compacted, or the database lacks one of the keys.
+    """
+    last = last_of(revision)
+    places = [at for at, packed in enumerate(chunk.column(REVISION)) if packed > last]
+    if not places:
+        return
+    keys = [chunk.keys[at] for at in places]
+    old: dict[bytes, array[int]] = yield Query(
+        partial(_numbers_at, keys, places[-1] + 1 - places[0], revision), revision
+    )
+    for at, key in zip(places, keys, strict=True):
+        if key not in old:
+            raise RowsGoneError
+        chunk.pairs[at] = None
+        chunk.numbers[at * WIDTH : (at + 1) * WIDTH] = old[key]
+
+
+def _numbers_at(keys: list[bytes], span: int, revision: int, backend: Backend) -> dict[bytes, array[int]]:
+    """The numbers of at least these keys. From the first to the last one, the revision has ``span`` keys."""
+    _check_kept(backend, revision)
+    if (len(keys) - 1) * _KEYS_PER_LOOKUP < span:
+        pages = [_kept_page(key, b"", revision, 1, False, 1, backend) for key in keys]
+    else:
+        pages = [_kept_page(keys[0], keys[-1] + b"\0", revision, span, False, span, backend)]
+    return {
+        key: chunk.numbers[at * WIDTH : (at + 1) * WIDTH]
+        for chunks, _, _ in pages
+        for chunk in chunks
+        for at, key in enumerate(chunk.keys)
+    }
+
+
+def keys_at(wanted: OldRange, size: SliceSize) -> Steps[tuple[list[Chunk], int]]:
+    """The first keys of a range at an old revision, and the number of keys in the range.
+
+    Raises:
+        RevisionGoneError: the revision has been compacted.
+    """
+    key, range_end, revision, limit, total, _ = wanted
     chunks: list[Chunk] = []
-    if range_end not in (b"", FROM_KEY) and range_end <= key:
-        return chunks, 0
     found = 0
     page_bytes = 0  # the size of a page is not known before it is read, so each query states that of the last one
     while True:

@@ -29,7 +29,7 @@ from twistedkv.storage.mvcc.chunks import (
     pieces,
     split,
 )
-from twistedkv.storage.mvcc.fetching import pairs_of
+from twistedkv.storage.mvcc.fetching import OldRange, pairs_of
 
 BY_KEY: Final = RangeRequest.KEY
 
@@ -97,6 +97,13 @@ def keys_needed(request: RangeRequest) -> int:
     limit, order = request.limit, request.sort_order
     is_sorted = not order or (order == RangeRequest.ASCEND and request.sort_target == BY_KEY)
     return limit + 1 if 0 < limit < _MAX_LIMIT and is_sorted and not has_filter(request) else 0
+
+
+def old_range(request: RangeRequest, totals: PageTotals) -> OldRange:
+    """What a request for an old revision needs."""
+    limit, total = (-1, None) if request.count_only else (keys_needed(request), totals.total(request))
+    has_values = not (request.count_only or request.keys_only)
+    return OldRange(request.key, request.range_end, request.revision, limit, total, has_values)
 
 
 def select(request: RangeRequest, chunks: list[Chunk], total: int, size: SliceSize) -> Steps[Selection]:

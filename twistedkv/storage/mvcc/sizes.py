@@ -31,6 +31,10 @@ def bytes_to_read(store: Store, requests: Iterable[RangeRequest]) -> Steps[int]:
             yield
         extent = store.index.extent(request.key, request.range_end, keys_needed(request))
         size_bytes += _bytes_to_keep(store.index, extent) + _bytes_to_respond(request, extent)
+        if request.range_end and 0 < request.revision < store.revision:
+            deleted = store.deletions.extent(request.revision, request.key, request.range_end, keys_needed(request))
+            size_bytes += _bytes_to_keep(store.index, deleted) + _bytes_to_respond(request, deleted)
+            items += store.slice.items  # each may take a millisecond
         items += 1 + extent.keys // _KEYS_PER_ITEM
     return size_bytes
 

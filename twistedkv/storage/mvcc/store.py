@@ -24,9 +24,9 @@ from twistedkv.slices import SLICE, Steps
 from twistedkv.storage.backend import MAX_MAIN, SUB_BITS, SUB_MASK, Batch, Bucket, RevisionRow, last_of
 from twistedkv.storage.mvcc.chunks import NUMBERS, REVISION, Chunk, Evicted, length
 from twistedkv.storage.mvcc.fetching import META_COMPACTED as META_COMPACTED
-from twistedkv.storage.mvcc.fetching import keys_at
 from twistedkv.storage.mvcc.index import KeyIndex
-from twistedkv.storage.mvcc.ranges import PageTotals, Selection, keys_needed, select
+from twistedkv.storage.mvcc.past import Deletions, old_keys
+from twistedkv.storage.mvcc.ranges import PageTotals, Selection, keys_needed, old_range, select
 from twistedkv.storage.mvcc.spliced import Insertion, Spliced
 
 META_REVISION = b"revision"  # decimal; the store's revision as of the last batch
@@ -78,6 +78,7 @@ class Store:
         self.slice = SLICE
         self.subscriber: list[ChangeSet] | None = None  # see subscribe()
         self.trash: list[Any] = []
+        self.deletions = Deletions(revision, self.trash)
         self._page_totals = PageTotals()
         self._sub = 0
         self._changes: list[KeyChange] = []  # of the open transaction; only collected for a subscriber
@@ -118,12 +119,12 @@ class Store:
         """A copy for reading inside these ranges at the current revision. It keeps their replaced pairs in memory."""
         index = self.index.frozen_within((each.key, each.range_end) for each in ranges)
         frozen = Store(index, self.revision, self.compacted)
-        frozen.slice, frozen._page_totals = self.slice, self._page_totals
+        frozen.slice, frozen.deletions, frozen._page_totals = self.slice, self.deletions, self._page_totals
         return frozen
 
     def _old_range(self, request: RangeRequest) -> Steps[Selection]:
-        limit, total = (-1, None) if request.count_only else (keys_needed(request), self._page_totals.total(request))
-        chunks, total = yield from keys_at(request.key, request.range_end, request.revision, limit, total, self.slice)
+        wanted = old_range(request, self._page_totals)
+        chunks, total = yield from old_keys(wanted, self.index, self.revision, self.deletions, self.slice)
         return (yield from self._select(request, chunks, total, request.revision))
 
     def _select(self, request: RangeRequest, chunks: list[Chunk], total: int, revision: int) -> Steps[Selection]:
@@ -208,6 +209,7 @@ class Store:
         main, count = self.revision + 1, length(removed)
         if self._sub + count > SUB_MASK + 1:
             raise InvariantError(f"more than {SUB_MASK} changes in one transaction")
+        self.deletions.add(main, removed)
         before = self._before_transaction()
         rows, is_watched = self.batch.rows, self.subscriber is not None
         is_large = count > min(FEW_KEYS, self.slice.items)
@@ -255,6 +257,7 @@ class Store:
         if revision > self.revision:
             raise FutureRevisionError
         self.compacted = revision
+        self.deletions.forget(revision)
         self.batch.records[Bucket.META, META_COMPACTED] = b"%d" % revision
 
     def record(self, bucket: Bucket, key: bytes, value: bytes | None) -> None:
@@ -322,6 +325,7 @@ class Store:
         self.switch_to(other.index)
         self.revision = other.revision
         self.compacted = other.compacted
+        self.deletions.forget(other.revision)
         self._new_batch()
 
 

@@ -95,6 +95,7 @@ class OldRangeTests(SynchronousTestCase):
             store.begin()
             store.put(b"k", b"later", 0)
             store.end()
+            store.deletions.forget(store.revision)  # so that the database is asked
             self.backend.counts = 0
             request.revision = 51
             while not pages or pages[-1].more:

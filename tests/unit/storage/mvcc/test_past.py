@@ -1,0 +1,228 @@
+"""Recent revisions are derived from the index and the deleted keys."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from random import Random
+
+from hypothesis import given
+from hypothesis import strategies as st
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.support.examples import examples
+from tests.support.kvmodel import Model
+from tests.support.requests import Request, next_page
+from tests.support.steps import TINY, answered, finished
+from tests.unit.storage.world import LEASES, World, answer_of, outcome
+from twistedkv.pb.rpc_pb2 import (
+    CompactionRequest,
+    DeleteRangeRequest,
+    PutRequest,
+    RangeRequest,
+    RangeResponse,
+    RequestOp,
+    TxnRequest,
+)
+from twistedkv.slices import SLICE, SliceSize, at_once
+from twistedkv.storage.backend import RevisionRow
+from twistedkv.storage.memory import MemoryBackend
+from twistedkv.storage.mvcc import fetching, past
+from twistedkv.storage.mvcc.chunks import KEY_BYTES, length
+from twistedkv.storage.mvcc.fetching import RowsGoneError
+from twistedkv.storage.mvcc.sizes import bytes_to_read
+
+KEYS = 200
+
+
+def key_of(number: int) -> bytes:
+    return b"k%03d" % number
+
+
+class CountingMemory(MemoryBackend):
+    """Counts the keys and rows that it returns or counts."""
+
+    work = 0
+
+    def rows(self, revisions: Sequence[int]) -> list[RevisionRow]:
+        self.work += len(revisions)
+        return super().rows(revisions)
+
+    def keys_at(self, key: bytes, range_end: bytes | None, last: int, limit: int) -> list[RevisionRow]:
+        found = super().keys_at(key, range_end, last, limit)
+        self.work += len(found)
+        return found
+
+    def count_at(self, key: bytes, range_end: bytes | None, last: int) -> int:
+        count = super().count_at(key, range_end, last)
+        self.work += count
+        return count
+
+
+class PastCase(SynchronousTestCase):
+    """A store with :data:`KEYS` keys at the revision ``old``, whose responses are compared with the model's."""
+
+    def start(self, size: SliceSize = SLICE) -> None:
+        self.world, self.model = World(size), Model(LEASES)
+        self.backend = self.world.backend = CountingMemory()
+        self.store = self.world.store
+        self.store.index.limit_bytes, self.store.index.chunk_keys = 1 << 20, 32
+        puts = [RequestOp(request_put=PutRequest(key=key_of(each), value=b"old")) for each in range(KEYS)]
+        self.send(TxnRequest(success=puts))
+        self.old = self.store.revision
+        self.send(PutRequest(key=b"other"))
+
+    setUp = start
+
+    def send(self, request: Request) -> bytes:
+        expected = outcome(lambda asked: answer_of(self.model, asked), request)
+        self.assertEqual(outcome(self.world.send, request), expected, request)
+        return getattr(expected, "body", b"")
+
+    def delete(self, first: int, end: int) -> None:
+        self.send(DeleteRangeRequest(key=key_of(first), range_end=key_of(end)))
+
+    def whole(self, **fields: int) -> RangeRequest:
+        return RangeRequest(key=b"k", range_end=b"l", revision=self.old, **fields)
+
+    def work_of(self, request: RangeRequest) -> int:
+        """What the database does for a request and all its further pages."""
+        self.backend.work = 0
+        while True:
+            page = RangeResponse.FromString(self.send(request))
+            if not page.more:
+                return self.backend.work
+            request.key = page.kvs[-1].key + b"\0"
+
+
+class ModelTests(PastCase):
+    @examples(25)
+    @given(seed=st.integers(0, 1 << 32))
+    def test_pages_of_any_revision(self, seed: int) -> None:
+        """Keys are put, deleted and created again between the pages, and deletions are forgotten at any point."""
+        dice = Random(seed)
+        self.patch(past, "DELETED_RUNS", dice.choice((3, 10, 1_000, 1_000)))
+        self.patch(fetching, "_KEYS_PER_LOOKUP", dice.choice((0, 4, 1_000)))
+        self.start(dice.choice((TINY, SLICE)))
+
+        def change() -> None:
+            for _ in range(dice.choice((0, 1, 6))):
+                number = dice.randrange(KEYS + 20)
+                if dice.random() < 0.3:
+                    self.delete(number, number + dice.choice((1, 1, 5, 70)))
+                else:
+                    self.send(PutRequest(key=key_of(number), value=b"%d" % self.model.revision))
+
+        for _ in range(8):
+            change()
+            first = dice.randrange(KEYS)
+            request = RangeRequest(
+                key=key_of(first),
+                range_end=dice.choice((b"\0", key_of(first + 50))),
+                revision=dice.randint(1, self.model.revision),
+                limit=dice.choice((0, 7, 40)),
+                count_only=dice.random() < 0.2,
+            )
+            for _ in range(5):
+                page = RangeResponse.FromString(self.send(request))
+                if not page.more:
+                    break
+                request = next_page(request, page)
+                change()
+
+
+class CostTests(PastCase):
+    def test_unchanged_keys(self) -> None:
+        """Neither pages nor single keys need the database, although other keys were created among them."""
+        for number in range(0, KEYS, 3):
+            self.send(PutRequest(key=key_of(number) + b"/new"))
+        self.delete(KEYS, KEYS + 1)
+        self.assertEqual(self.work_of(self.whole(limit=30)), 0)
+        self.assertEqual(self.work_of(RangeRequest(key=key_of(7), revision=self.old)), 0)
+
+    def test_counts(self) -> None:
+        self.delete(10, 150)
+        for number in range(0, KEYS, 7):
+            self.send(PutRequest(key=key_of(number)))
+        self.assertEqual(self.work_of(self.whole(count_only=True)), 0)
+
+    def test_changed_keys(self) -> None:
+        """A key that was put again costs its entry and its row, and a deleted key only its row."""
+        self.send(PutRequest(key=key_of(3)))
+        self.send(PutRequest(key=key_of(90)))
+        self.delete(120, 125)
+        self.assertEqual(self.work_of(self.whole(limit=100)), 2 * 2 + 5)
+
+    def test_a_single_key(self) -> None:
+        """A small value comes in the same query, and a large one only after its memory is reserved."""
+        for size_bytes, expected in ((10, [0]), (100_000, [0, 1])):
+            self.send(PutRequest(key=b"k", value=bytes(size_bytes)))
+            self.send(PutRequest(key=b"k"))
+            self.world.flush()
+            steps = self.world.executor.range(RangeRequest(key=b"k", revision=self.store.revision - 1)).body
+            asked, answer = [], None
+            with self.assertRaises(StopIteration):
+                while True:
+                    query = steps.send(answer)
+                    answer = query and query.run(self.backend)
+                    asked += [query.size_bytes // size_bytes] if query else []
+            self.assertEqual(asked, expected)
+
+
+class KeepingTests(PastCase):
+    def test_the_limit_in_bytes(self) -> None:
+        """The oldest deletion is forgotten as a whole, and read from the database."""
+        self.patch(past, "DELETED_BYTES", 100 * (KEY_BYTES + 4))
+        self.delete(0, 60)
+        between = self.store.revision
+        self.delete(60, 120)
+        self.assertEqual(self.store.deletions.size_bytes, 60 * (KEY_BYTES + 4))
+        self.assertEqual(self.work_of(self.whole(count_only=True)), KEYS)
+        self.old = between
+        self.assertEqual(self.work_of(self.whole(count_only=True)), 0)
+
+    def test_a_compaction(self) -> None:
+        """It frees the deletions that no readable revision needs, and no others."""
+        self.delete(0, 60)
+        self.old = self.store.revision
+        self.delete(60, 70)
+        self.send(CompactionRequest(revision=self.old))
+        self.assertEqual(self.store.deletions.size_bytes, 10 * (KEY_BYTES + 4))
+        self.assertEqual(self.work_of(self.whole(count_only=True)), 0)
+
+    def test_a_snapshot(self) -> None:
+        """The store has not seen the deletions that a snapshot includes."""
+        behind = World()
+        self.delete(0, 60)
+        self.world.flush()
+        behind.store.restore(self.store)
+        behind.backend = self.backend
+        self.world = behind
+        self.assertEqual(self.work_of(self.whole(count_only=True)), KEYS)
+
+    def test_a_frozen_store(self) -> None:
+        """A key that is deleted later is still in its index, and does not count twice."""
+        frozen = self.store.frozen([self.whole()])
+        self.delete(0, 60)
+        selection = finished(frozen.range(self.whole()), self.store, self.backend)
+        self.assertEqual((length(selection.chunks), selection.total), (KEYS, KEYS))
+
+    def test_writes_between_the_slices(self) -> None:
+        self.start(TINY)
+        expected = answer_of(self.model, self.whole(keys_only=True)).body
+        steps = self.world.executor.range(self.whole(keys_only=True))
+        for number in range(0, 60, 10):
+            self.assertIsNone(next(steps.body))
+            self.delete(KEYS - number - 5, KEYS - number)
+        self.assertEqual(answered(steps, self.store, self.backend).body, expected)
+
+    def test_memory_is_reserved_for_deleted_keys(self) -> None:
+        request = self.whole(keys_only=True)
+        self.delete(0, KEYS)
+        self.assertGreater(at_once(bytes_to_read(self.store, [request])), len(self.send(request)))
+
+    def test_a_key_that_the_database_lacks(self) -> None:
+        """Its present value is not served in place of the old one."""
+        self.world.flush()
+        self.send(PutRequest(key=key_of(3), value=b"new"))
+        self.world.backend = MemoryBackend()
+        self.assertRaises(RowsGoneError, self.world.send, self.whole())

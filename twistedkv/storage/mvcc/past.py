@@ -1,0 +1,201 @@
+"""Derives the keys of a recent revision from the index, and from the keys that were deleted since.
+
+A key existed at a revision if it was created by then, and either is still in the index or was deleted afterwards. So
+a count needs no database, and a page needs it only for the keys that were put again, and for values that are not in
+memory. A put has nothing to record for this.
+"""
+
+from __future__ import annotations
+
+from array import array
+from bisect import bisect_left
+from collections import deque
+from collections.abc import Iterable
+from heapq import heapify, heappop, heappush
+from typing import Any, Final, NamedTuple
+
+from twistedkv.slices import SliceSize, Steps
+from twistedkv.storage.backend import FROM_KEY, last_of
+from twistedkv.storage.mvcc.chunks import CREATE_REVISION, KEY_BYTES, REVISION, WIDTH, Chunk, length
+from twistedkv.storage.mvcc.fetching import OldRange, key_at, keys_at, rewind
+from twistedkv.storage.mvcc.index import Extent, KeyIndex
+
+DELETED_BYTES = 64 << 20
+DELETED_RUNS = 10_000  # a read examines all that are newer than its revision, in about a millisecond
+
+_SAMPLED_KEYS: Final = 16  # about so many keys of a run are measured, so that a large delete remains a short step
+_FREED_KEYS: Final = 16  # a longer run is freed later
+
+
+class _Run(NamedTuple):
+    """Keys that one revision has deleted, in order, with the numbers that they had."""
+
+    revision: int
+    keys: list[bytes]
+    numbers: array[int]
+    key_bytes: int
+
+    @property
+    def size_bytes(self) -> int:
+        return len(self.keys) * KEY_BYTES + self.key_bytes
+
+    def overlaps(self, key: bytes, range_end: bytes) -> bool:
+        return self.keys[-1] >= key and (range_end == FROM_KEY or self.keys[0] < range_end)
+
+    def within(self, key: bytes, range_end: bytes) -> Chunk:
+        """Its keys in a range."""
+        first = bisect_left(self.keys, key)
+        end = len(self.keys) if range_end == FROM_KEY else bisect_left(self.keys, range_end)
+        return Chunk(self.keys[first:end], [None] * (end - first), self.numbers[first * WIDTH : end * WIDTH])
+
+
+class Deletions:
+    """The keys that were deleted last, without their values.
+
+    Args:
+        complete_after: all deletions after this revision are here.
+        trash: gets what would take too long to free at once.
+    """
+
+    def __init__(self, complete_after: int, trash: list[Any]) -> None:
+        self.complete_after = complete_after
+        self.size_bytes = 0
+        self._trash = trash
+        self._runs: deque[_Run] = deque()  # oldest first
+
+    def add(self, revision: int, removed: Iterable[Chunk]) -> None:
+        """Remember keys that were removed from the index, and forget the oldest ones above the limits."""
+        for chunk in filter(None, removed):
+            sample = chunk.keys[:: len(chunk) // _SAMPLED_KEYS + 1]
+            run = _Run(revision, chunk.keys, chunk.numbers, sum(map(len, sample)) * len(chunk) // len(sample))
+            self._runs.append(run)
+            self.size_bytes += run.size_bytes
+        while self.size_bytes > DELETED_BYTES or len(self._runs) > DELETED_RUNS:
+            self.forget(self._runs[0].revision)
+
+    def forget(self, revision: int) -> None:
+        """Forget the deletions up to a revision. Earlier revisions are then read from the database."""
+        self.complete_after = max(self.complete_after, revision)
+        while self._runs and self._runs[0].revision <= revision:
+            run = self._runs.popleft()
+            self.size_bytes -= run.size_bytes
+            if len(run.keys) > _FREED_KEYS:
+                self._trash.append(run)
+
+    def since(self, revision: int, key: bytes, range_end: bytes) -> list[_Run]:
+        """The runs after a revision that may have keys in a range."""
+        found = []
+        for run in reversed(self._runs):
+            if run.revision <= revision:
+                break
+            if run.overlaps(key, range_end):
+                found.append(run)
+        return found
+
+    def extent(self, revision: int, key: bytes, range_end: bytes, limit: int) -> Extent:
+        """Like :meth:`KeyIndex.extent`, for the keys that a read of this revision may take from here."""
+        runs = self.since(revision, key, range_end) if revision >= self.complete_after else []
+        keys, key_bytes = sum(len(run.keys) for run in runs), sum(run.key_bytes for run in runs)
+        return Extent(limit, key_bytes * limit // keys, 0) if 0 < limit < keys else Extent(keys, key_bytes, 0)
+
+
+def old_keys(
+    wanted: OldRange, index: KeyIndex, newest: int, deletions: Deletions, size: SliceSize
+) -> Steps[tuple[list[Chunk], int]]:
+    """The first keys of a range at an old revision, and the number of keys in the range.
+
+    Args:
+        newest: the revision of the index, which must not change before the first step.
+
+    Raises:
+        RowsGoneError: the revision has been compacted.
+    """
+    if not wanted.range_end:
+        found = index.span(wanted.key, b"")
+        if not found or found[0].numbers[REVISION] > last_of(wanted.revision):
+            found = yield from key_at(wanted)
+        return found, len(found)
+    if wanted.range_end != FROM_KEY and wanted.range_end <= wanted.key:
+        return [], 0
+    if wanted.revision < deletions.complete_after:
+        return (yield from keys_at(wanted, size))
+    chunks, total = yield from _existing(wanted, index, newest, deletions, size)
+    for chunk in chunks:
+        yield from rewind(chunk, wanted.revision)
+    return chunks, total
+
+
+def _existing(
+    wanted: OldRange, index: KeyIndex, newest: int, deletions: Deletions, size: SliceSize
+) -> Steps[tuple[list[Chunk], int]]:
+    """Like :func:`old_keys`, but each key has the last numbers and pair that it had since. The chunks are new."""
+    key, range_end, revision, limit = wanted.key, wanted.range_end, wanted.revision, wanted.limit
+    runs = [run for run in deletions.since(revision, key, range_end) if run.revision <= newest]
+    if wanted.total is not None and limit > 0:  # then the rest of the range need not be examined
+        most_created = index.count(key, range_end) + sum(len(run.keys) for run in runs) - wanted.total
+        live = index.span(key, range_end, limit + most_created)
+        if length(live) == limit + most_created:
+            runs = [run for run in runs if run.overlaps(key, live[-1].keys[-1] + b"\0")]
+    else:
+        live = index.span(key, range_end)
+
+    sources: list[Chunk] = []
+    total = 0
+    for chunk in live:
+        if limit and total >= limit:
+            total += _count_created(chunk, revision)
+        else:
+            sources.append(_created(chunk, revision))
+            total += len(sources[-1])
+        yield
+    examined = 0
+    for run in runs:
+        sources.append(_created(run.within(key, range_end), revision))
+        total += len(sources[-1])
+        examined += len(run.keys)
+        if examined >= size.items:
+            examined = 0
+            yield
+    if wanted.total is not None:
+        total = wanted.total
+    chunks = yield from _merged(sources, min(limit or total, length(sources)), size)
+    return chunks, total
+
+
+def _count_created(chunk: Chunk, revision: int) -> int:
+    """How many of the keys were created up to a revision."""
+    created = chunk.column(CREATE_REVISION)
+    return len(created) if max(created, default=0) <= revision else sum(map(revision.__ge__, created))
+
+
+def _created(chunk: Chunk, revision: int) -> Chunk:
+    """The keys that were created up to a revision."""
+    created = chunk.column(CREATE_REVISION)
+    if max(created, default=0) <= revision:
+        return chunk
+    return Chunk.gathered((chunk, at) for at, each in enumerate(created) if each <= revision)
+
+
+def _merged(sources: list[Chunk], count: int, size: SliceSize) -> Steps[list[Chunk]]:
+    """New chunks with the first ``count`` keys of all sources, of which no two have the same key."""
+    heads = [(source.keys[0], number, 0) for number, source in enumerate(sources) if source]  # each with its position
+    heapify(heads)
+    chunks = []
+    while count > 0:
+        chunk, room = Chunk([], [], array("q")), min(count, size.items)
+        while len(chunk) < room:
+            _, number, first = heappop(heads)
+            source = sources[number]
+            end = min(len(source), first + room - len(chunk))
+            if heads:
+                next_key, _, _ = heads[0]
+                end = bisect_left(source.keys, next_key, first + 1, end)
+            chunk.keys += source.keys[first:end]
+            chunk.pairs += source.pairs[first:end]
+            chunk.numbers += source.numbers[first * WIDTH : end * WIDTH]
+            if end < len(source):
+                heappush(heads, (source.keys[end], number, end))
+        chunks.append(chunk)
+        count -= room
+        yield
+    return chunks
