@@ -14,9 +14,11 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
+from itertools import islice
 from typing import Any, TypeVar
 
 from twisted.internet.defer import Deferred
+from twisted.python.failure import Failure
 
 from twistedkv.api.access import Identify
 from twistedkv.api.services.replies import with_database
@@ -34,6 +36,8 @@ from twistedkv.storage.mvcc.sizes import bytes_to_read
 from twistedkv.turns import Slicer
 
 T = TypeVar("T")
+
+SHARED_QUERIES = 32  # in one call of the storage thread, for which writes and other reads wait
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,6 +57,9 @@ class Reader:
     memory: ReadMemory
     slicer: Slicer
     sweeper: Sweeper
+
+    def __post_init__(self) -> None:
+        self._lookups = _Lookups(self.database)
 
     def check(self, call: Call, ranges: Sequence[RangeRequest]) -> None:
         """Raise a KVError unless the caller may read these ranges now. Read them before anything else can run."""
@@ -87,7 +94,7 @@ class Reader:
                 self.check(call, ranges)
                 pin = self.sweeper.pin()
                 try:
-                    return (yield from asking(begin(), _Queries(self.database, reservation).ask))
+                    return (yield from asking(begin(), _Queries(self.database, self._lookups, reservation).ask))
                 except RevisionGoneError:
                     raise CompactedError from None
                 except RowsGoneError:
@@ -100,9 +107,8 @@ class Reader:
 
     def _check_replaced(self, applied_index: int) -> Steps[None]:
         """Raise unless a snapshot has replaced the state since ``applied_index``, so that the read can begin again."""
-        database = self.database
         query = Query(partial(_snapshot_after, applied_index=applied_index), revision=0)
-        installed = yield with_database(database, partial(database.ask_for_client, query))
+        installed = yield _ask(self.database, query)
         if installed > self.applier.applied_index:  # the database has the snapshot, but loading it has failed so far
             raise NoDatabaseError
 
@@ -112,6 +118,7 @@ class _Queries:
     """Answers the queries of one read, and reserves memory for them if the read turns out larger than estimated."""
 
     database: MemberDatabase
+    lookups: _Lookups
     reservation: Reservation
     asked_bytes: int = 0
 
@@ -120,7 +127,61 @@ class _Queries:
             return (yield from self.reservation.grow(query.size_bytes))
         self.asked_bytes += query.size_bytes
         yield from self.reservation.grow(self.asked_bytes)
-        return (yield with_database(self.database, partial(self.database.ask_for_client, query)))
+        return (yield self.lookups.ask(query) if query.is_short else _ask(self.database, query))
+
+
+class _Lookups:
+    """Runs the short queries of all reads. Those that arrive during a call of the storage thread share the next one.
+
+    With a call for each, the two threads would pass the interpreter lock back and forth during every statement, which
+    costs several times as much as the statements.
+    """
+
+    def __init__(self, database: MemberDatabase) -> None:
+        self._database = database
+        self._waiting: dict[Deferred[Any], Query] = {}
+        self._is_running = False
+
+    def ask(self, query: Query) -> Deferred[Any]:
+        """Fires with the result of the query. The Deferred can be cancelled."""
+        answer: Deferred[Any] = Deferred(self._forget)
+        self._waiting[answer] = query
+        if not self._is_running:
+            self._is_running = True
+            Deferred.fromCoroutine(self._run())
+        return answer
+
+    def _forget(self, cancelled: Deferred[Any]) -> None:
+        self._waiting.pop(cancelled, None)
+
+    async def _run(self) -> None:
+        while self._waiting:
+            answers = list(islice(self._waiting, SHARED_QUERIES))
+            queries = [self._waiting.pop(answer) for answer in answers]
+            together = Query(partial(_run_all, queries), max(query.revision for query in queries))
+            try:
+                results = await _ask(self._database, together)
+            except Exception:
+                results = [Failure()] * len(answers)
+            for answer, result in zip(answers, results, strict=True):
+                if not answer.called:  # else it was cancelled
+                    answer.callback(result)
+        self._is_running = False
+
+
+def _run_all(queries: Sequence[Query], backend: Backend) -> list[Any]:
+    """The result of each query, or its Failure if only its own rows are gone. Blocks."""
+    results = []
+    for query in queries:
+        try:
+            results.append(query.run(backend))
+        except RowsGoneError:
+            results.append(Failure())
+    return results
+
+
+def _ask(database: MemberDatabase, query: Query) -> Deferred[Any]:
+    return with_database(database, partial(database.ask_for_client, query))
 
 
 def _snapshot_after(backend: Backend, applied_index: int) -> int:

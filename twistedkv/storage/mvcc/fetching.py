@@ -8,12 +8,13 @@ from __future__ import annotations
 from array import array
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import partial
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, cast
 
 from twistedkv.slices import SliceSize, Steps
 from twistedkv.storage.backend import FROM_KEY, Backend, Bucket, DamagedError, PagedBackend, last_of, main_of
 from twistedkv.storage.mvcc.chunks import KEY_BYTES, PAIR_BYTES, REVISION, VALUE_BYTES, WIDTH, Chunk, Evicted, split
 from twistedkv.storage.mvcc.encoding import encode_rows
+from twistedkv.storage.optional import overrides
 from twistedkv.storage.paging import UNKNOWN, KeyColumns, columns_at, rows_page
 
 META_COMPACTED: Final = b"compact_revision"  # decimal; revisions below it cannot be read
@@ -30,6 +31,7 @@ class Query(NamedTuple):
     run: Callable[[Backend], Any]
     revision: int
     size_bytes: int = 0  # about how much memory the answer takes; only the reads of clients need it
+    is_short: bool = False  # it reads one key and at most a small value, so it may share a call with others
 
 
 class OldRange(NamedTuple):
@@ -97,7 +99,9 @@ def pair_of(evicted: Evicted, key: bytes) -> Steps[bytes]:
 
 
 def _read(keys: Mapping[int, bytes], size_bytes: int) -> Steps[dict[int, bytes]]:
-    found: dict[int, bytes] = yield Query(partial(read_unless_compacted, keys), main_of(max(keys)), size_bytes)
+    is_short = len(keys) == 1 and size_bytes <= _SMALL_BYTES
+    query = Query(partial(read_unless_compacted, keys), main_of(max(keys)), size_bytes, is_short)
+    found: dict[int, bytes] = yield query
     if len(found) < len(keys):
         raise RowsGoneError
     return found
@@ -111,7 +115,7 @@ def read_unless_compacted(keys: Mapping[int, bytes | None], backend: Backend) ->
     """
     found = read_pairs(backend, keys)
     if len(found) < len(keys):
-        compacted, paged = compacted_in(backend), backend if isinstance(backend, PagedBackend) else None
+        compacted, paged = compacted_in(backend), _paged(backend)
         for revision in keys.keys() - found.keys():
             key = keys[revision]
             if main_of(revision) > compacted or (
@@ -138,12 +142,14 @@ def key_at(wanted: OldRange) -> Steps[list[Chunk]]:
     Raises:
         RevisionGoneError: the revision has been compacted.
     """
-    chunks: list[Chunk] = yield Query(partial(_read_key, wanted), wanted.revision)
+    chunks: list[Chunk] = yield Query(partial(_read_key, wanted), wanted.revision, is_short=True)
     return chunks
 
 
 def _read_key(wanted: OldRange, backend: Backend) -> list[Chunk]:
-    chunks, _, _ = _page(wanted.key, b"", wanted.revision, 1, False, 1, backend)
+    chunks, _, _ = _kept_page(wanted.key, b"", wanted.revision, 1, False, 1, backend)
+    if not chunks:  # a compaction deletes older rows first, so it can hide the key, but cannot reveal an earlier value
+        _check_kept(backend, wanted.revision)
     for chunk in chunks:
         if wanted.has_values and chunk.numbers[VALUE_BYTES] <= _SMALL_BYTES:
             revision = chunk.numbers[REVISION]
@@ -232,6 +238,11 @@ def finder_at(backend: Backend, revision: int, size: SliceSize) -> Callable[[byt
     return find
 
 
+def _paged(backend: Backend) -> PagedBackend | None:
+    """The backend, if it reads pages. isinstance() with a protocol would take as long as a query."""
+    return cast(PagedBackend, backend) if overrides(backend, PagedBackend.keys_at) else None
+
+
 def _check_kept(backend: Backend, revision: int) -> None:
     if revision < compacted_in(backend):
         raise RevisionGoneError
@@ -250,12 +261,13 @@ def _kept_page(
 ) -> tuple[list[Chunk], int, int | None]:
     end, last = range_end or None, last_of(revision)
     rest: int | None = 0
-    if not isinstance(backend, PagedBackend):  # each page would cost as much as the whole range
+    paged = _paged(backend)
+    if paged is None:  # each page would cost as much as the whole range
         columns = KeyColumns.of((*row[:5], len(row.value)) for row in backend.range_at(key, end, last))
     elif limit < 0:
-        return [], 0, backend.count_at(key, end, last)
+        return [], 0, paged.count_at(key, end, last)
     else:
-        columns = columns_at(backend, key, end, last, limit)
+        columns = columns_at(paged, key, end, last, limit)
         if len(columns.keys) == limit and end is not None:
-            rest = backend.count_at(columns.keys[-1] + b"\0", end, last) if counts else None
+            rest = paged.count_at(columns.keys[-1] + b"\0", end, last) if counts else None
     return list(chunks_of(columns, chunk_keys)), len(columns.keys), rest

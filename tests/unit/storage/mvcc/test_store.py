@@ -516,6 +516,8 @@ class RestoreTests(SynchronousTestCase):
             world.send(PutRequest(key=b"k", value=value))
         world.flush()
         world.backend.write(Batch(records={(Bucket.META, META_COMPACTED): b"3"}))
+        self.assertRaises(RowsGoneError, world.send, RangeRequest(key=b"k", range_end=b"l", revision=2))
+        world.backend.compact(3, 0, 10)
         self.assertRaises(RowsGoneError, world.send, RangeRequest(key=b"k", revision=2))
         world.send(RangeRequest(key=b"k", revision=3))
         self.assertRaises(CompactedError, hash_kv, world.backend, 4, -1)
