@@ -71,7 +71,7 @@ class Objects(DataSet):
     def list_in_pages(self) -> None:
         """As in Kubernetes, the later pages have the revision of the first one, although objects have changed."""
         self._fill(_OBJECTS)
-        request, versions = range_of(_HALF, limit=self.scaled(_PAGE)), self._versions[:]
+        request, versions = range_of(_HALF, limit=_PAGE), self._versions[:]
         pages = [self.call(request)]
         request.revision = pages[0].header.revision
         with self.connections() as connections:

@@ -18,6 +18,7 @@ from twistedkv.server.persistence import database
 from twistedkv.server.tasks import scrub
 from twistedkv.server.watch import backlog as watch_backlog
 from twistedkv.state.v2 import history
+from twistedkv.storage.mvcc import past
 
 MESSAGE_BYTES = 5_000  # of the entries in one append
 
@@ -33,6 +34,7 @@ def lowered_limits() -> MonkeyPatcher:
         (readmemory, "SMALL_READS_BYTES", 25_000),
         (readmemory, "LARGE_READS_BYTES", 30_000),
         (readmemory, "CONNECTION_BYTES", 24_000),
+        (past, "DELETED_RUNS", 5),
         (watch_backlog, "BACKLOG_BYTES", 4_000),
         # The HTTP API: room for two long polls, and most changes with a large value are encoded in slices.
         (polls, "MAX_POLL_BYTES", 8_000),

@@ -12,8 +12,8 @@ from typing import Final, NamedTuple
 
 from twistedkv.pb.keys import prefix_end, prefix_range
 from twistedkv.slices import SliceSize, Steps
-from twistedkv.storage.backend import Backend
-from twistedkv.storage.mvcc.chunks import VALUE_BYTES, WIDTH, Chunk
+from twistedkv.storage.backend import Backend, last_of
+from twistedkv.storage.mvcc.chunks import REVISION, VALUE_BYTES, WIDTH, Chunk
 from twistedkv.storage.mvcc.fetching import Query, finder_at
 from twistedkv.storage.mvcc.store import Store
 
@@ -67,7 +67,7 @@ class Page:
             if is_current:
                 found = level.read(store.index.span)
             else:
-                found = yield Query(partial(level.read_at, revision, store.slice), revision)
+                found = yield from level.read_old(store, revision)
             next_start = found.next_start
             for entry in found.entries:
                 self._add(entry, max_folders=store.slice.items)
@@ -114,6 +114,17 @@ class _Level(NamedTuple):
     start: bytes
     end: bytes
     wanted: int
+
+    def read_old(self, store: Store, revision: int) -> Steps[_Found]:
+        """Read some of the entries of an old revision: from the index if they are the same there."""
+        deletions, last = store.deletions, last_of(revision)
+        if revision >= deletions.complete_after and not deletions.since(revision, self.start, self.end):
+            found = self.read(store.index.span)
+            if all(entry.chunk.numbers[entry.at * WIDTH + REVISION] <= last for entry in found.entries):
+                yield
+                return found
+        found = yield Query(partial(self.read_at, revision, store.slice), revision)
+        return found
 
     def read_at(self, revision: int, size: SliceSize, backend: Backend) -> _Found:
         """Read some of the entries from the database. Blocks. A query for each folder would mostly change threads."""

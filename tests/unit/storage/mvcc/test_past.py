@@ -24,10 +24,10 @@ from twistedkv.pb.rpc_pb2 import (
     TxnRequest,
 )
 from twistedkv.slices import SLICE, SliceSize, at_once
-from twistedkv.storage.backend import RevisionRow
+from twistedkv.storage.backend import Batch, Bucket, RevisionRow, last_of
 from twistedkv.storage.memory import MemoryBackend
-from twistedkv.storage.mvcc import fetching, past
-from twistedkv.storage.mvcc.chunks import KEY_BYTES, length
+from twistedkv.storage.mvcc import fetching, levels, past
+from twistedkv.storage.mvcc.chunks import KEY_BYTES, REVISION, length
 from twistedkv.storage.mvcc.fetching import RowsGoneError
 from twistedkv.storage.mvcc.sizes import bytes_to_read
 
@@ -168,6 +168,35 @@ class CostTests(PastCase):
             self.assertEqual(asked, expected)
 
 
+class DirectoryTests(PastCase):
+    def entries(self) -> tuple[list[bytes], list[int], list[bytes]]:
+        page = levels.Page(b"d/", is_recursive=False, limit=100, limit_bytes=1 << 20)
+        self.backend.work = 0
+        finished(page.read(self.store, self.old, b""), self.store, self.backend)
+        return page.keys.keys, list(page.keys.column(REVISION)), page.folders
+
+    def test_only_a_changed_directory_needs_the_database(self) -> None:
+        for change, is_changed in (
+            (PutRequest(key=b"e"), False),
+            (DeleteRangeRequest(key=key_of(0)), False),
+            (PutRequest(key=b"d/b/3"), False),
+            (PutRequest(key=b"d/a"), True),
+            (PutRequest(key=b"d/new"), True),
+            (PutRequest(key=b"d/new/1"), True),
+            (DeleteRangeRequest(key=b"d/a"), True),
+            (DeleteRangeRequest(key=b"d/c/1"), True),
+        ):
+            self.start()
+            for key in (b"d/a", b"d/b/1", b"d/b/2", b"d/c/1"):
+                self.send(PutRequest(key=key))
+            self.old = self.store.revision
+            expected = self.entries()
+            self.send(change)
+            self.assertEqual((self.entries(), self.backend.work > 0), (expected, is_changed), change)
+            self.store.deletions.forget(self.store.revision)
+            self.assertEqual(self.entries(), expected, change)
+
+
 class KeepingTests(PastCase):
     def test_the_limit_in_bytes(self) -> None:
         """The oldest deletion is forgotten as a whole, and read from the database."""
@@ -219,6 +248,24 @@ class KeepingTests(PastCase):
         request = self.whole(keys_only=True)
         self.delete(0, KEYS)
         self.assertGreater(at_once(bytes_to_read(self.store, [request])), len(self.send(request)))
+
+    def test_a_single_key_during_its_compaction(self) -> None:
+        """After each step of a compaction that the store does not know, a read has the right value or fails."""
+        for request in 2 * [PutRequest(key=b"a"), PutRequest(key=b"a", value=b"1"), DeleteRangeRequest(key=b"a")]:
+            self.send(request)
+        self.send(PutRequest(key=b"other"))
+        self.world.flush()
+        newest = self.store.revision
+        self.backend.write(Batch(records={(Bucket.META, fetching.META_COMPACTED): b"%d" % newest}))
+        after, failures = last_of(self.old), 0
+        while after:
+            _, after = self.backend.compact(newest, after, 1)
+            for revision in range(self.old, newest):
+                try:
+                    self.send(RangeRequest(key=b"a", revision=revision))
+                except RowsGoneError:
+                    failures += 1
+        self.assertGreater(failures, 0)
 
     def test_a_key_that_the_database_lacks(self) -> None:
         """Its present value is not served in place of the old one."""
