@@ -46,7 +46,8 @@ class _Run(NamedTuple):
         """Its keys in a range."""
         first = bisect_left(self.keys, key)
         end = len(self.keys) if range_end == FROM_KEY else bisect_left(self.keys, range_end)
-        return Chunk(self.keys[first:end], [None] * (end - first), self.numbers[first * WIDTH : end * WIDTH])
+        whole = Chunk(self.keys, [None] * len(self.keys), self.numbers)
+        return whole if end - first == len(whole) else whole.part(first, end)
 
 
 class Deletions:
