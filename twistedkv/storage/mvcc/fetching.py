@@ -206,9 +206,9 @@ def keys_at(wanted: OldRange, size: SliceSize) -> Steps[tuple[list[Chunk], int]]
     found = 0
     page_bytes = 0  # the size of a page is not known before it is read, so each query states that of the last one
     while True:
-        wanted = min(limit - found, PAGE_KEYS) if limit else PAGE_KEYS
-        counts = total is None and found + wanted == limit
-        read_page = partial(_page, key, range_end, revision, wanted, counts, size.items)
+        page_keys = min(limit - found, PAGE_KEYS) if limit else PAGE_KEYS
+        counts = total is None and found + page_keys == limit
+        read_page = partial(_page, key, range_end, revision, page_keys, counts, size.items)
         page, count, rest = yield Query(read_page, revision, page_bytes)
         page_bytes = sum(len(chunk) * (KEY_BYTES + len(chunk.keys[0])) for chunk in page)
         chunks += page

@@ -123,8 +123,8 @@ class _Level(NamedTuple):
             if all(entry.chunk.numbers[entry.at * WIDTH + REVISION] <= last for entry in found.entries):
                 yield
                 return found
-        found = yield Query(partial(self.read_at, revision, store.slice), revision)
-        return found
+        stored: _Found = yield Query(partial(self.read_at, revision, store.slice), revision)
+        return stored
 
     def read_at(self, revision: int, size: SliceSize, backend: Backend) -> _Found:
         """Read some of the entries from the database. Blocks. A query for each folder would mostly change threads."""
