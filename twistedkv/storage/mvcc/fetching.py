@@ -5,20 +5,24 @@ The functions return :data:`~twistedkv.slices.Steps` that yield a :class:`Query`
 
 from __future__ import annotations
 
+from array import array
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import partial
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, cast
 
 from twistedkv.slices import SliceSize, Steps
 from twistedkv.storage.backend import FROM_KEY, Backend, Bucket, DamagedError, PagedBackend, last_of, main_of
 from twistedkv.storage.mvcc.chunks import KEY_BYTES, PAIR_BYTES, REVISION, VALUE_BYTES, WIDTH, Chunk, Evicted, split
 from twistedkv.storage.mvcc.encoding import encode_rows
+from twistedkv.storage.optional import overrides
 from twistedkv.storage.paging import UNKNOWN, KeyColumns, columns_at, rows_page
 
 META_COMPACTED: Final = b"compact_revision"  # decimal; revisions below it cannot be read
 
 PAGE_KEYS: Final = 10_000  # of an old revision in one query; writes and other reads wait for it
 _ASSUMED_BYTES: Final = 32 << 10  # of a value whose length a plugin does not tell
+_SMALL_BYTES: Final = 32 << 10  # of a value that may be read before memory is reserved for it
+_KEYS_PER_LOOKUP: Final = 32  # reading so many keys of a range takes as long as looking up a single one
 
 
 class Query(NamedTuple):
@@ -27,6 +31,18 @@ class Query(NamedTuple):
     run: Callable[[Backend], Any]
     revision: int
     size_bytes: int = 0  # about how much memory the answer takes; only the reads of clients need it
+    is_short: bool = False  # it reads one key and at most a small value, so it may share a call with others
+
+
+class OldRange(NamedTuple):
+    """The keys that a request needs of an old revision."""
+
+    key: bytes
+    range_end: bytes
+    revision: int
+    limit: int  # 0 for all keys; negative to count only
+    total: int | None  # the number of keys in the range, if it is known
+    has_values: bool  # whether the response has them
 
 
 class RowsGoneError(Exception):
@@ -83,7 +99,9 @@ def pair_of(evicted: Evicted, key: bytes) -> Steps[bytes]:
 
 
 def _read(keys: Mapping[int, bytes], size_bytes: int) -> Steps[dict[int, bytes]]:
-    found: dict[int, bytes] = yield Query(partial(read_unless_compacted, keys), main_of(max(keys)), size_bytes)
+    is_short = len(keys) == 1 and size_bytes <= _SMALL_BYTES
+    query = Query(partial(read_unless_compacted, keys), main_of(max(keys)), size_bytes, is_short)
+    found: dict[int, bytes] = yield query
     if len(found) < len(keys):
         raise RowsGoneError
     return found
@@ -97,7 +115,7 @@ def read_unless_compacted(keys: Mapping[int, bytes | None], backend: Backend) ->
     """
     found = read_pairs(backend, keys)
     if len(found) < len(keys):
-        compacted, paged = compacted_in(backend), backend if isinstance(backend, PagedBackend) else None
+        compacted, paged = compacted_in(backend), _paged(backend)
         for revision in keys.keys() - found.keys():
             key = keys[revision]
             if main_of(revision) > compacted or (
@@ -118,27 +136,79 @@ def chunks_of(columns: KeyColumns, size: int) -> Iterator[Chunk]:
         yield Chunk.of_columns(keys[part], [column[part] for column in numbers])
 
 
-def keys_at(
-    key: bytes, range_end: bytes, revision: int, limit: int, total: int | None, size: SliceSize
-) -> Steps[tuple[list[Chunk], int]]:
-    """The first ``limit`` keys of a range at an old revision, or all if it is 0, and the number of keys in the range.
-
-    Args:
-        limit: negative to count only.
-        total: the number of keys in the range, if it is known.
+def key_at(wanted: OldRange) -> Steps[list[Chunk]]:
+    """A single key at an old revision, if it existed. A small value comes with it, which saves a second query.
 
     Raises:
         RevisionGoneError: the revision has been compacted.
     """
+    chunks: list[Chunk] = yield Query(partial(_read_key, wanted), wanted.revision, is_short=True)
+    return chunks
+
+
+def _read_key(wanted: OldRange, backend: Backend) -> list[Chunk]:
+    chunks, _, _ = _kept_page(wanted.key, b"", wanted.revision, 1, False, 1, backend)
+    if not chunks:  # a compaction deletes older rows first, so it can hide the key, but cannot reveal an earlier value
+        _check_kept(backend, wanted.revision)
+    for chunk in chunks:
+        if wanted.has_values and chunk.numbers[VALUE_BYTES] <= _SMALL_BYTES:
+            revision = chunk.numbers[REVISION]
+            chunk.pairs = [read_pairs(backend, [revision]).get(revision)]
+    return chunks
+
+
+def rewind(chunk: Chunk, revision: int) -> Steps[None]:
+    """Give the keys that were put after an old revision the numbers that they had then, and no pairs.
+
+    The chunk must have all keys of that revision from its first to its last one.
+
+    Raises:
+        RowsGoneError: the revision has been compacted, or the database lacks one of the keys.
+    """
+    last = last_of(revision)
+    places = [at for at, packed in enumerate(chunk.column(REVISION)) if packed > last]
+    if not places:
+        return
+    keys = [chunk.keys[at] for at in places]
+    old: dict[bytes, array[int]] = yield Query(
+        partial(_numbers_at, keys, places[-1] + 1 - places[0], revision), revision
+    )
+    for at, key in zip(places, keys, strict=True):
+        if key not in old:
+            raise RowsGoneError
+        chunk.pairs[at] = None
+        chunk.numbers[at * WIDTH : (at + 1) * WIDTH] = old[key]
+
+
+def _numbers_at(keys: list[bytes], span: int, revision: int, backend: Backend) -> dict[bytes, array[int]]:
+    """The numbers of at least these keys. From the first to the last one, the revision has ``span`` keys."""
+    _check_kept(backend, revision)
+    if (len(keys) - 1) * _KEYS_PER_LOOKUP < span:
+        pages = [_kept_page(key, b"", revision, 1, False, 1, backend) for key in keys]
+    else:
+        pages = [_kept_page(keys[0], keys[-1] + b"\0", revision, span, False, span, backend)]
+    return {
+        key: chunk.numbers[at * WIDTH : (at + 1) * WIDTH]
+        for chunks, _, _ in pages
+        for chunk in chunks
+        for at, key in enumerate(chunk.keys)
+    }
+
+
+def keys_at(wanted: OldRange, size: SliceSize) -> Steps[tuple[list[Chunk], int]]:
+    """The first keys of a range at an old revision, and the number of keys in the range.
+
+    Raises:
+        RevisionGoneError: the revision has been compacted.
+    """
+    key, range_end, revision, limit, total, _ = wanted
     chunks: list[Chunk] = []
-    if range_end not in (b"", FROM_KEY) and range_end <= key:
-        return chunks, 0
     found = 0
     page_bytes = 0  # the size of a page is not known before it is read, so each query states that of the last one
     while True:
-        wanted = min(limit - found, PAGE_KEYS) if limit else PAGE_KEYS
-        counts = total is None and found + wanted == limit
-        read_page = partial(_page, key, range_end, revision, wanted, counts, size.items)
+        page_keys = min(limit - found, PAGE_KEYS) if limit else PAGE_KEYS
+        counts = total is None and found + page_keys == limit
+        read_page = partial(_page, key, range_end, revision, page_keys, counts, size.items)
         page, count, rest = yield Query(read_page, revision, page_bytes)
         page_bytes = sum(len(chunk) * (KEY_BYTES + len(chunk.keys[0])) for chunk in page)
         chunks += page
@@ -168,6 +238,11 @@ def finder_at(backend: Backend, revision: int, size: SliceSize) -> Callable[[byt
     return find
 
 
+def _paged(backend: Backend) -> PagedBackend | None:
+    """The backend, if it reads pages. isinstance() with a protocol would take as long as a query."""
+    return cast(PagedBackend, backend) if overrides(backend, PagedBackend.keys_at) else None
+
+
 def _check_kept(backend: Backend, revision: int) -> None:
     if revision < compacted_in(backend):
         raise RevisionGoneError
@@ -186,12 +261,13 @@ def _kept_page(
 ) -> tuple[list[Chunk], int, int | None]:
     end, last = range_end or None, last_of(revision)
     rest: int | None = 0
-    if not isinstance(backend, PagedBackend):  # each page would cost as much as the whole range
+    paged = _paged(backend)
+    if paged is None:  # each page would cost as much as the whole range
         columns = KeyColumns.of((*row[:5], len(row.value)) for row in backend.range_at(key, end, last))
     elif limit < 0:
-        return [], 0, backend.count_at(key, end, last)
+        return [], 0, paged.count_at(key, end, last)
     else:
-        columns = columns_at(backend, key, end, last, limit)
+        columns = columns_at(paged, key, end, last, limit)
         if len(columns.keys) == limit and end is not None:
-            rest = backend.count_at(columns.keys[-1] + b"\0", end, last) if counts else None
+            rest = paged.count_at(columns.keys[-1] + b"\0", end, last) if counts else None
     return list(chunks_of(columns, chunk_keys)), len(columns.keys), rest
