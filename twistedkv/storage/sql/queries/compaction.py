@@ -31,8 +31,8 @@ class Compaction:
         self._step = select(func.count(), func.max(step.c.revision), func.sum(step.c.size))
 
         examined = and_(revision > after, revision <= stop)
-        last = select(revisions.c.key, func.max(revision).label("revision")).where(examined)
-        latest = last.group_by(revisions.c.key).subquery()
+        ends = select(revisions.c.key, func.min(revision).label("oldest"), func.max(revision).label("revision"))
+        latest = ends.where(examined).group_by(revisions.c.key).subquery()
         row = revisions.alias("confirming").c
         confirmation = select(constant(_CONFIRMED)).where(
             row.revision == entry.revision,
@@ -50,12 +50,14 @@ class Compaction:
         reason = reason_to_drop.limit(constant(1)).offset(constant(0)).scalar_subquery()
         outcomes = (constant(_NO_REASON), latest.c.revision), (constant(_REFUTED), constant(-1))
         outcome = case(*outcomes, value=func.coalesce(reason, constant(_NO_REASON)))  # runs the subquery only once
-        self._kept = select(func.count(), dialect.joined(outcome, ","))
+        self._kept = select(func.count(), dialect.joined(outcome, ","), dialect.joined(latest.c.oldest, ","))
 
         kept = dialect.numbers(bindparam("kept", type_=Text))
         dropped = and_(examined, revision.not_in(kept))
+        # If any row of a key is dropped, its oldest one is. So the other rows need not be read for their keys.
+        one_of_each_key = and_(dialect.among(revision, bindparam("oldest", type_=Text)), revision.not_in(kept))
         self._unindex = delete(key_revisions).where(
-            tuple_(*dialect.parts(entry.key)).in_(select(*dialect.parts(revisions.c.key)).where(dropped)),
+            tuple_(*dialect.parts(entry.key)).in_(select(*dialect.parts(revisions.c.key)).where(one_of_each_key)),
             entry.revision > after,
             entry.revision <= stop,
             entry.revision.not_in(kept),
@@ -78,13 +80,13 @@ class Compaction:
                 break
             limit = max(1, rows * STEP_BYTES // size_bytes)
         bounds["stop"] = stop
-        keys, kept = connection.execute(self._kept, bounds).one()
+        keys, kept, oldest = connection.execute(self._kept, bounds).one()
         if kept and "-" in kept:
             raise DamagedError(MISMATCH)
         self._rows_per_key = rows / keys
         survivors = kept.count(",") + 1 if kept else 0
         if survivors < rows:
-            bounds["kept"] = kept or ""
+            bounds |= {"kept": kept or "", "oldest": oldest}
             if connection.execute(self._unindex, bounds).rowcount != rows - survivors:
                 raise DamagedError(MISMATCH)
             connection.execute(self._drop, bounds)
