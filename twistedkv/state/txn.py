@@ -7,7 +7,7 @@ A write that may be large has three phases. It is *prepared* in slices, which ch
 from __future__ import annotations
 
 import operator
-from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence, Set
 from dataclasses import dataclass
 from itertools import chain, compress, repeat
 from typing import Any, Final
@@ -123,7 +123,7 @@ class Executor:
         body = self._delete(request)
         return ApplyResult(self.store.end(), body)
 
-    def delete_keys(self, keys: Collection[bytes]) -> Steps[int]:
+    def delete_keys(self, keys: Set[bytes]) -> Steps[int]:
         """Delete the keys of a lease in their order, at one revision; returns the store's revision afterwards.
 
         If there are more keys than one transaction can delete, several revisions are used, the same on every member.

@@ -12,7 +12,7 @@ from __future__ import annotations
 from array import array
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from copy import copy
 from itertools import compress, count, islice
 from typing import Final, NamedTuple
@@ -26,6 +26,7 @@ _MARKED_CHUNKS: Final = 8  # a reader of more makes all chunks copy-on-write, wh
 _EVICTED_PAIRS: Final = 2_000  # by one call, in about a millisecond
 _SEARCHED_CHUNKS: Final = 1_000  # by one call, for pairs to evict
 _MEASURED_CHUNKS: Final = 16  # of a range, in about 0.1 ms
+_TESTS_PER_FIND: Final = 8  # to test whether so many keys are in a set takes as long as to find one key
 
 Place = tuple[int, int]
 """The number of a chunk, and a position in it."""
@@ -243,17 +244,12 @@ class KeyIndex:
             self._replace(number, other + 1, rest)
         return removed
 
-    def without(self, keys: Collection[bytes], per_slice: int) -> Steps[tuple[KeyIndex, list[Chunk]]]:
+    def without(self, keys: Set[bytes], per_slice: int) -> Steps[tuple[KeyIndex, list[Chunk]]]:
         """A new index without these live keys, which may be anywhere, and the keys in order.
 
         This index must not change meanwhile, and only one of the two may change afterwards.
         """
-        positions: defaultdict[int, array[int]] = defaultdict(lambda: array("q"))
-        unread = iter(keys)
-        while some := list(islice(unread, per_slice)):
-            for number, at, _ in map(self.find, some):
-                positions[number].append(at)
-            yield
+        positions = yield from self._positions(keys, per_slice)
         new, removed = self.frozen(), []
         new._epoch, new.limit_bytes = self._epoch, self.limit_bytes
         for number in sorted(positions, reverse=True):  # so that the numbers of the other chunks stay valid
@@ -270,6 +266,26 @@ class KeyIndex:
             yield
         new.resident_bytes = sum(chunk.resident_bytes for chunk in new.chunks)  # pairs were evicted meanwhile
         return new, removed[::-1]
+
+    def _positions(self, keys: Set[bytes], per_slice: int) -> Steps[Mapping[int, Sequence[int]]]:
+        """Where these live keys are: their positions, by the number of each chunk that has any."""
+        positions: defaultdict[int, array[int]] = defaultdict(lambda: array("q"))
+        first, last = len(self.chunks), 0  # the chunks of the lowest and the highest key
+        for some in _batched(keys, per_slice):
+            first, last = min(first, self.find(min(some))[0]), max(last, self.find(max(some))[0])
+            yield
+        if sum(self._sizes[first : last + 1]) <= _TESTS_PER_FIND * len(keys):
+            for number in range(first, last + 1):
+                found = array("q", compress(count(), map(keys.__contains__, self.chunks[number].keys)))
+                if found:
+                    positions[number] = found
+                yield
+        else:
+            for some in _batched(keys, per_slice):
+                for number, at, _ in map(self.find, some):
+                    positions[number].append(at)
+                yield
+        return positions
 
     def _writable(self, number: int) -> Chunk:
         """The chunk with this number, which is first replaced by a copy if a reader may have it."""
@@ -335,6 +351,11 @@ class KeyIndex:
                     self.resident_bytes -= freed
                     left -= 1
             self._next_eviction += 1
+
+
+def _batched(keys: Iterable[bytes], size: int) -> Iterator[list[bytes]]:
+    unread = iter(keys)
+    return iter(lambda: list(islice(unread, size)), [])
 
 
 def _resident_bytes(chunk: Chunk) -> int:

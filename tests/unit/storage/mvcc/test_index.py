@@ -52,7 +52,8 @@ class KeyIndexAgainstModelTests(SynchronousTestCase):
                     gone = expected(start, end)
                     handed.append((index.remove(start, end), gone))
                 case 1:
-                    gone = [each for each in expected(b"\0", FROM_KEY) if dice.random() < 0.4]
+                    share = dice.choice((0.05, 0.4))  # sparse keys are found in another way than dense ones
+                    gone = [each for each in expected(b"\0", FROM_KEY) if dice.random() < share]
                     steps = index.without({key for key, _ in gone}, 2)
                     if gone:
                         next(steps)
