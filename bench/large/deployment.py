@@ -152,7 +152,8 @@ class Deployment(ExitStack):
             writes: there may be changes that the members have yet to begin writing to their databases.
         """
         began_s, pause = time.monotonic(), Event()
-        earliest_s = began_s + writes * (_ETCD_DELAY_S if self.server == ETCD else DELAY_S)
+        # A write that begins at the end of its delay needs a window in which it shows.
+        earliest_s = began_s + writes * ((_ETCD_DELAY_S if self.server == ETCD else DELAY_S) + 2 * _WINDOW_S)
         members_s = database_s = 0.0
         idle_windows = 0
         before = self._cpu_s()
