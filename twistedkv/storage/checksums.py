@@ -41,6 +41,11 @@ def with_checksums(rows: Iterable[Sequence[Any]]) -> list[tuple[Any, ...]]:
     ]
 
 
+def tombstone_checksums(tombstones: Iterable[tuple[int, bytes]]) -> list[int]:
+    """What :func:`with_checksums` gives the tombstone with each revision and key. That of an empty value is 0."""
+    return [(value(_numbers(revision, 0, 0, 0, DELETED) + key) & _HALF) << 32 for revision, key in tombstones]
+
+
 def verify_row(
     revision: int, key: bytes, created: int, version: int, lease: int, data: bytes, deleted: bool, checksum: int | None
 ) -> None:

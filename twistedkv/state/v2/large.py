@@ -2,12 +2,13 @@
 
 These are a recursive delete, and a SYNC that expires many nodes or a large directory. Readers do not wait. For them a
 directory is gone from the first slice on, and each expiry is a change with an index of its own, so they always see the
-tree of one index. The database gets all records of the entry in one batch, after the last slice.
+tree of one index. The database gets all records of the entry in one batch, after the last slice. It can delete
+those of a large directory by their prefix.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, MutableMapping
+from collections.abc import Iterable, Iterator, MutableMapping
 from typing import Any, Final
 
 from twistedkv.pb.etcdserver_pb2 import Request
@@ -17,9 +18,9 @@ from twistedkv.state.v2.records import node_key, record_changes
 from twistedkv.state.v2.requests import ValueSet, text_of
 from twistedkv.state.v2.tree import V2Store
 from twistedkv.storage.backend import Bucket
+from twistedkv.storage.mvcc.cleared import Cleared, Place
 from twistedkv.storage.mvcc.store import Store
 
-_Place = tuple[Bucket, bytes]
 _SHARDS: Final = 256
 
 
@@ -50,23 +51,39 @@ def apply_in_slices(request: Request, tree: V2Store, store: Store, size: SliceSi
     else:
         event, removal = tree.delete_one_by_one(text_of(request.Path))
     records = _Removals(store.trash)
-    count = path_bytes = all_bytes = 0
+    cleared: list[Cleared] = []
+    keys: list[bytes] = []  # of this slice
+    path_bytes = all_bytes = 0
     for path in removal:
-        records.add(node_key(path))
-        count += 1
+        keys.append(node_key(path))
         path_bytes += len(path)
-        if count >= size.items or path_bytes >= size.bytes:
-            count, path_bytes, all_bytes = 0, 0, all_bytes + path_bytes
+        if len(keys) >= size.items or path_bytes >= size.bytes:
+            cleared += _divide(keys, tree.removed_prefix, records)
+            keys, path_bytes, all_bytes = [], 0, all_bytes + path_bytes
             yield
             yield from tree.hub.deliver_postponed()
+    records.add(keys)
     tree.is_changing = False
+    store.clear_records(cleared)
     store.record_all(records, all_bytes + path_bytes)
     record_changes(tree, store.record)
     return event
 
 
-class _Removals(MutableMapping[_Place, bytes | None]):
-    """The records of a batch that deletes very many nodes. A dict would need one long call each time that it grows.
+def _divide(keys: list[bytes], directory: str, others: _Removals) -> list[Cleared]:
+    """Those of the keys that the prefix of a removed directory covers, if there are any. Adds the rest to ``others``.
+
+    The rest are the hashes of long paths, the directory itself, and nodes that have expired before it.
+    """
+    prefix = directory.encode("utf-8", "surrogateescape")
+    covered = [key for key in keys if key.startswith(prefix)]
+    if len(covered) < len(keys):
+        others.add(key for key in keys if not key.startswith(prefix))
+    return [Cleared(prefix, covered)] if covered else []
+
+
+class _Removals(MutableMapping[Place, bytes | None]):
+    """The records of a batch that deletes very many single nodes. A dict would need one long call each time it grows.
 
     Args:
         trash: gets the keys when the batch is dropped, because freeing them all at once takes too long.
@@ -75,30 +92,31 @@ class _Removals(MutableMapping[_Place, bytes | None]):
     def __init__(self, trash: list[Any]) -> None:
         self._trash = trash
         self._removed = [set[bytes]() for _ in range(_SHARDS)]  # keys in Bucket.DIRECTORY, by their hash
-        self._others: dict[_Place, bytes | None] = {}
+        self._others: dict[Place, bytes | None] = {}
 
     def __del__(self) -> None:
         self._trash.extend(filter(None, self._removed))
 
-    def add(self, key: bytes) -> None:
-        """Delete the record of a node. Call this before any other method."""
-        self._shard(key).add(key)
+    def add(self, keys: Iterable[bytes]) -> None:
+        """Delete the records of nodes. Call this before any other method."""
+        for key in keys:
+            self._shard(key).add(key)
 
-    def __getitem__(self, place: _Place) -> bytes | None:
+    def __getitem__(self, place: Place) -> bytes | None:
         bucket, key = place
         return None if bucket is Bucket.DIRECTORY and key in self._shard(key) else self._others[place]
 
-    def __setitem__(self, place: _Place, value: bytes | None) -> None:
+    def __setitem__(self, place: Place, value: bytes | None) -> None:
         bucket, key = place
         if bucket is Bucket.DIRECTORY:
             self._shard(key).discard(key)
         self._others[place] = value
 
-    def __delitem__(self, place: _Place) -> None:
+    def __delitem__(self, place: Place) -> None:
         self[place] = self[place]
         del self._others[place]
 
-    def __iter__(self) -> Iterator[_Place]:
+    def __iter__(self) -> Iterator[Place]:
         yield from self._others
         yield from ((Bucket.DIRECTORY, key) for shard in self._removed for key in shard)
 

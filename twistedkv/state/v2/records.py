@@ -29,6 +29,7 @@ from twistedkv.state.v2.tree import CLUSTER, KEYS, V2Store
 from twistedkv.state.v2.watch import V2Hub
 from twistedkv.storage.backend import Bucket
 from twistedkv.storage.columns import NODE
+from twistedkv.storage.mvcc.cleared import MAX_KEY_BYTES
 
 META_DIRECTORY_INDEX: Final = b"directory_index"
 
@@ -37,7 +38,6 @@ MAX_CHANGED_NODES: Final = 10_000
 MAX_CHANGED_BYTES: Final = 16 << 20
 
 _IN_A_NEW_TREE: Final = ("/", CLUSTER, KEYS)
-_MAX_KEY_BYTES: Final = 1000  # PostgreSQL's b-tree takes 2,704
 # A chunk of several events has at most this fraction of the history's limit. So the events that have left the history,
 # and are still in its first chunk, take no more than that.
 _CHUNKS_IN_FULL_HISTORY: Final = 8
@@ -194,13 +194,13 @@ def record_if_many(store: V2Store, record: Record) -> None:
 def node_key(path: str) -> bytes:
     """The key of a node's record."""
     key = path.encode("utf-8", "surrogateescape")
-    return key if len(key) <= _MAX_KEY_BYTES else b"#" + sha256(key).hexdigest().encode()
+    return key if len(key) <= MAX_KEY_BYTES else b"#" + sha256(key).hexdigest().encode()
 
 
 def _encode_node(node: Node) -> tuple[bytes, bytes]:
     """Returns the key and the record."""
     key, path = node.path.encode("utf-8", "surrogateescape"), b""
-    if len(key) > _MAX_KEY_BYTES:
+    if len(key) > MAX_KEY_BYTES:
         key, path = node_key(node.path), key
     head = NODE.pack(node.children is not None, node.created, node.modified, node.expires_ns, len(path))
     return key, head + path + node.value.encode("utf-8", "surrogateescape")

@@ -69,8 +69,8 @@ class V2Store:
         self.counters = V2Counters()
         self.changed: set[str] = set()  # paths of nodes changed or removed since the last write to the database
         self.is_changing = False  # an entry is applied in slices; the database must get nothing of it yet
+        self.removed_prefix = ""  # the path, with a slash, of a removed node whose clean-up has not ended
         self._nodes: dict[str, Node] = {}  # all of them by path
-        self._removed = ""  # the path, with a slash, of a removed directory whose nodes are still in _nodes
         self._listings: set[Listing] = set()  # that are being read
         self._expiries: SortedList[tuple[int, str]] = SortedList()  # expires_ns and path of all nodes that expire
         root = self._nodes["/"] = Node("/", "", {}, 0, 0, PERMANENT)
@@ -89,7 +89,7 @@ class V2Store:
 
     def node(self, path: str) -> Node | None:
         """The node at ``path``, or None. Do not modify it."""
-        if self._removed and f"{path}/".startswith(self._removed):
+        if self.removed_prefix and f"{path}/".startswith(self.removed_prefix):
             return None
         return self._nodes.get(path)
 
@@ -126,11 +126,11 @@ class V2Store:
 
     def restore(self, other: V2Store) -> None:
         """Take over the content of ``other``, but keep hub and counters. ``other`` gets the old nodes, to discard."""
-        if self._removed:  # the clean-up was interrupted
+        if self.removed_prefix:  # the clean-up was interrupted
             self.hub.removed_where(lambda path: path in self._nodes and self.node(path) is None)
         self.index = other.index
         self.changed = other.changed
-        self.is_changing, self._removed = False, ""
+        self.is_changing, self.removed_prefix = False, ""
         self._nodes, other._nodes = other._nodes, self._nodes
         self._expiries, other._expiries = other._expiries, self._expiries
         self._listings, other._listings = other._listings, self._listings
@@ -160,7 +160,7 @@ class V2Store:
         """The node that a read asks for; counts the read. Do not modify the node."""
         counters = self.counters
         try:
-            node = (None if self._removed else self._nodes.get(path)) or self._find(_clean(path))
+            node = (None if self.removed_prefix else self._nodes.get(path)) or self._find(_clean(path))
         except V2Error:
             counters.counts["getsFail"] += 1
             counters.recursive_gets_failed += recursive
@@ -279,13 +279,15 @@ class V2Store:
 
     def _remove_one_by_one(self, action: Action, node: Node) -> tuple[V2Event, Iterator[str]]:
         def clean_up() -> Iterator[str]:
+            hub = self.hub
             for path in self._dismantle(node):
-                self.hub.removed(event, path)
+                if hub.count:
+                    hub.removed(event, path)
                 yield path
-            self._removed = ""
+            self.removed_prefix = ""
 
         event = self._unlink(action, node)
-        self._removed = f"{node.path}/"
+        self.removed_prefix = f"{node.path}/"
         self.hub.notify(event)  # now, because a watcher that starts meanwhile looks for it in the history
         return event, clean_up()
 
@@ -408,15 +410,19 @@ class V2Store:
 
     def _dismantle(self, top: Node) -> Iterator[str]:
         """Forget ``top`` and the nodes below it, children before their directory; yields the path of each."""
-        stack = [top]
-        while stack:
-            node = stack[-1]
-            if node.children:
+        above = [top]  # the directories that are being emptied
+        while above:
+            children = above[-1].children
+            if children:
                 if self._listings:
-                    Listing.preserve(self._listings, node)
-                stack.append(node.children.popitem()[1])
-                continue
-            del stack[-1], self._nodes[node.path]
+                    Listing.preserve(self._listings, above[-1])
+                _, node = children.popitem()
+                if node.children:
+                    above.append(node)
+                    continue
+            else:
+                node = above.pop()
+            del self._nodes[node.path]
             if node.expires_ns:
                 self._expiries.remove((node.expires_ns, node.path))
             yield node.path

@@ -20,6 +20,8 @@ class Insertion(NamedTuple, Generic[T]):
     position: int
     size: int
     make: Callable[[], list[T]]
+    deleted_keys: Sequence[bytes] = ()  # ascending, one for each item, if the items are deletions
+    revision: int = 0  # packed; that of the first deletion
 
 
 class Spliced(Sequence[T]):
@@ -27,28 +29,31 @@ class Spliced(Sequence[T]):
 
     Args:
         trash: gets the insertions when the sequence is dropped, because freeing all their keys at once takes too long.
+
+    Attributes:
+        parts: the insertions, and the runs of other items between them, in order.
     """
 
     def __init__(self, items: list[T], insertions: Sequence[Insertion[T]], trash: list[Any]) -> None:
         self._trash = trash
-        self._parts: list[Insertion[T]] = []
+        self.parts: list[Insertion[T]] = []
         done = 0
         for each in (*insertions, Insertion[T](len(items), 0, list)):
             if each.position > done:
-                self._parts.append(Insertion(done, each.position - done, items[done : each.position].copy))
+                self.parts.append(Insertion(done, each.position - done, items[done : each.position].copy))
                 done = each.position
-            self._parts.append(each)
-        self._starts = list(accumulate((part.size for part in self._parts), initial=0))
+            self.parts.append(each)
+        self._starts = list(accumulate((part.size for part in self.parts), initial=0))
         self._last: tuple[int, list[T]] = -1, []  # the part that was read last
 
     def __del__(self) -> None:
-        self._trash.extend(self._parts)
+        self._trash.extend(self.parts)
 
     def __len__(self) -> int:
         return self._starts[-1]
 
     def __iter__(self) -> Iterator[T]:
-        return chain.from_iterable(part.make() for part in self._parts)
+        return chain.from_iterable(part.make() for part in self.parts)
 
     @overload
     def __getitem__(self, at: int) -> T: ...
@@ -71,5 +76,5 @@ class Spliced(Sequence[T]):
         """The items from ``first`` to ``end``, or to the end of the first one's part."""
         number = bisect_right(self._starts, first) - 1
         if number != self._last[0]:
-            self._last = number, self._parts[number].make()
+            self._last = number, self.parts[number].make()
         return self._last[1][first - self._starts[number] : end - self._starts[number]]

@@ -23,6 +23,7 @@ from twistedkv.pb.rpc_pb2 import RangeRequest
 from twistedkv.slices import SLICE, Steps
 from twistedkv.storage.backend import MAX_MAIN, SUB_BITS, SUB_MASK, Batch, Bucket, RevisionRow, last_of
 from twistedkv.storage.mvcc.chunks import NUMBERS, REVISION, Chunk, Evicted, length
+from twistedkv.storage.mvcc.cleared import Cleared, ClearingRecords, places_within
 from twistedkv.storage.mvcc.fetching import META_COMPACTED as META_COMPACTED
 from twistedkv.storage.mvcc.fetching import keys_at
 from twistedkv.storage.mvcc.index import KeyIndex
@@ -34,7 +35,7 @@ META_LIVE = b"live_keys"  # a revision and KeyIndex.revision_sum at that revisio
 META_COMPACTION_DONE = b"finished_compact_revision"  # decimal; compaction has deleted rows up to it
 
 FEW_KEYS: Final = 16  # the rows and events for a delete of more keys are created when they are read
-# A delete counts as at most so many rows of the batch. They take no memory yet, so later writes need not wait for them.
+# The large deletes of a batch count as about so many rows. These take no memory yet, so later writes need not wait.
 DELETE_WEIGHT_ROWS: Final = 10_000
 _new: Final = tuple.__new__  # creates a NamedTuple in half the time
 _ROW_BYTES: Final = 200  # memory of a row or a record, without key and value
@@ -212,22 +213,29 @@ class Store:
         rows, is_watched = self.batch.rows, self.subscriber is not None
         is_large = count > min(FEW_KEYS, self.slice.items)
         for chunk in removed:
-            make_rows = partial(_tombstones, chunk.keys, main << SUB_BITS | self._sub)
+            first = main << SUB_BITS | self._sub
+            make_rows = partial(_tombstones, chunk.keys, first)
             make_changes = partial(_deletions, chunk, main, before)
             if is_large:
-                self._later_rows.append(Insertion(len(rows), len(chunk), make_rows))
+                self._later_rows.append(Insertion(len(rows), len(chunk), make_rows, chunk.keys, first))
                 if is_watched:
-                    self._later_changes.append(Insertion(len(self._changes), len(chunk), make_changes))
+                    self._later_changes.append(
+                        Insertion(len(self._changes), len(chunk), make_changes, chunk.keys, first)
+                    )
                     self._later_chunks.append(chunk)
             else:
                 rows += make_rows()
                 self._changes += make_changes() if is_watched else ()
             self._sub += len(chunk)
-        weight = min(count, DELETE_WEIGHT_ROWS)
+        weight = self._weight(count) if is_large else count
         self.batch_bytes += weight * _ROW_BYTES
         if is_large:
             self._later_row_count += weight
             self.batch.records[Bucket.META, META_REVISION] = b"%d" % main  # so that the batch is not empty
+
+    def _weight(self, count: int) -> int:
+        """As how many rows a large delete counts. Never 0, because a batch that has not grown gets no new time."""
+        return max(1, min(count, DELETE_WEIGHT_ROWS - self._later_row_count))
 
     def _before_transaction(self) -> dict[bytes, bytes | Evicted | None]:
         """The pairs of the keys that the open transaction has changed one by one, as they were before it.
@@ -274,6 +282,15 @@ class Store:
             records.setdefault(place, value)
         self.batch.records = records
 
+    def clear_records(self, cleared: Sequence[Cleared]) -> None:
+        """Delete all records with these prefixes. They count as rows of a large delete."""
+        for place in places_within(self.batch.records, cleared):
+            self.batch.records[place] = None
+        self._cleared += cleared
+        weight = self._weight(sum(len(each.keys) for each in cleared))
+        self._later_row_count += weight
+        self.batch_bytes += weight * _ROW_BYTES
+
     def take_batch(self) -> Batch:
         """Return the changes collected so far and start a new batch.
 
@@ -284,6 +301,8 @@ class Store:
             batch.records[Bucket.META, META_REVISION] = b"%d" % self.revision
         if self._later_rows:
             batch.rows = Spliced(batch.rows, self._later_rows, self.trash)  # type: ignore[assignment]
+        if self._cleared:
+            batch.records = ClearingRecords(batch.records, self._cleared, self.trash)
         self._new_batch()
         return batch
 
@@ -292,6 +311,7 @@ class Store:
         self.batch_bytes = 0  # approximate memory of the batch's rows
         self._later_rows: list[Insertion[RevisionRow]] = []
         self._later_row_count = 0
+        self._cleared: list[Cleared] = []
 
     def subscribe(self, queue: list[ChangeSet]) -> None:
         """Append the changes of each later revision to ``queue``. There is only one subscriber, the watch hub."""

@@ -168,6 +168,7 @@ class Dialect(ABC):
     max_key_bytes = 1 << 30  # of a record; longer ones cannot be in an index
     max_value_bytes = 500_000_000  # PostgreSQL's messages and dumps have up to 1 GB, with two digits for each byte
     head_bytes: int | None = None  # how much of a key the index of key_revisions has; None for all of it
+    tombstone_row = ""  # for the driver's INSERT, with placeholders for revision, key and checksum; saves time
     views: Expressions | None = Expressions()  # None for a database without views
     files: DatabaseFiles | None = None  # if the member itself has the files of the database
 

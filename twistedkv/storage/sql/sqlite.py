@@ -111,6 +111,7 @@ class SQLite(SeekingDialect):
     files: SQLiteFiles
     paramstyle = "qmark"
     max_value_bytes = 999_000_000  # a row can have 1 GB; https://www.sqlite.org/limits.html#max_length
+    tombstone_row = "(?, ?, 0, 0, 0, x'', 1, ?)"
     views = SQLiteExpressions()
     connect_args = {"timeout": BUSY_TIMEOUT_S}
 

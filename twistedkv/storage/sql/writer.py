@@ -20,6 +20,7 @@ from twistedkv.storage.backend import Batch, Bucket, RevisionRow
 from twistedkv.storage.checksums import record_checksum, with_checksums
 from twistedkv.storage.columns import FIELDS
 from twistedkv.storage.sql.checks.records import read_sums, sum_of, sums_record
+from twistedkv.storage.sql.deletions import clear_prefixes, insert_with_tombstones
 from twistedkv.storage.sql.dialect import Dialect, DirectDialect
 from twistedkv.storage.sql.longkeys import shorten
 from twistedkv.storage.sql.schema import buckets, revision_times, revisions
@@ -56,7 +57,7 @@ class BatchWriter:
     def write(self, connection: Connection, batch: Batch) -> None:
         """Write the rows, records and times of ``batch``, but no entries of ``key_revisions``."""
         if not self._dialect.bulk_insert(connection, batch.rows):
-            self._insert_rows(connection, batch.rows)
+            insert_with_tombstones(self._dialect, connection, batch.rows, self._insert_rows)
         if batch.records:
             self._write_records(connection, batch.records)
         self._insert(connection, revision_times, batch.times, blobs=())
@@ -70,7 +71,8 @@ class BatchWriter:
         """Write or delete records, and update the sum of the checksums of each bucket."""
         deleted: defaultdict[Bucket, list[bytes]] = defaultdict(list)
         written: defaultdict[Bucket, list[tuple[bytes, bytes]]] = defaultdict(list)
-        for (bucket, key), value in records.items():
+        sums = read_sums(self._dialect, connection)
+        for (bucket, key), value in clear_prefixes(self._dialect, connection, records, sums).items():
             if len(key) > self._dialect.max_key_bytes:
                 deleted[bucket].append(key)  # earlier releases stored a long key as it is if it could be compressed
                 key, value = shorten(key, value)
@@ -79,7 +81,6 @@ class BatchWriter:
             else:
                 written[bucket].append((key, value))
 
-        sums = read_sums(self._dialect, connection)
         for bucket, keys in deleted.items():
             sums[bucket.value] -= sum_of(connection, bucket, keys)
             self._delete(connection, buckets[bucket], keys)

@@ -264,6 +264,19 @@ class BatchTests(SynchronousTestCase):
         delete(store, b"0", FROM_KEY)
         self.assertEqual((store.batch_rows, len(store.take_batch().rows)), (20, 50))
 
+    def test_many_large_deletes_do_not_fill_the_backlog(self) -> None:
+        """They share the limit. Each still counts, so that its revision gets a time."""
+        self.patch(store_module, "DELETE_WEIGHT_ROWS", 30)
+        store = new_store()
+        for number in range(100):
+            put(store, b"%02d" % number)
+        store.take_batch()
+        counted = []
+        for end in (b"2", b"4", b"6", b"8"):
+            delete(store, b"0", end)
+            counted.append(store.batch_rows)
+        self.assertEqual((counted, len(store.take_batch().rows)), ([20, 30, 31, 32], 80))
+
     def test_records_are_in_the_same_batch(self) -> None:
         """Records of small tables are in the same batch as the rows; None deletes a record."""
         store = new_store()

@@ -1,0 +1,76 @@
+"""The records of a batch in which all records with a certain prefix are deleted, such as those of a v2 directory.
+
+An SQL database deletes them by one statement. To any other backend they look like records that are deleted one by one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, MutableMapping, Sequence
+from itertools import chain
+from typing import Any, Final, NamedTuple, TypeAlias
+
+from twistedkv.storage.backend import Bucket
+
+BUCKET: Final = Bucket.DIRECTORY  # the only one that is large
+MAX_KEY_BYTES: Final = 1000  # of its records; PostgreSQL's b-tree takes 2,704
+
+Place: TypeAlias = tuple[Bucket, bytes]
+
+
+class Cleared(NamedTuple):
+    """A prefix in :data:`BUCKET` whose records are all deleted, and some of their keys."""
+
+    prefix: bytes
+    keys: list[bytes]
+
+
+def places_within(records: Mapping[Place, object], cleared: Sequence[Cleared]) -> list[Place]:
+    """Those of the records that have one of the prefixes."""
+    prefixes = _prefixes(cleared)
+    return [(bucket, key) for bucket, key in records if bucket is BUCKET and key.startswith(prefixes)]
+
+
+class ClearingRecords(MutableMapping[Place, bytes | None]):
+    """Deletes all records with one of the ``prefixes``, and then writes or deletes the ``others``.
+
+    Args:
+        cleared: has each stored key with one of the prefixes once, unless that key is among ``others``.
+        trash: gets the keys when the batch is dropped, because freeing them all at once takes too long.
+    """
+
+    def __init__(
+        self, others: MutableMapping[Place, bytes | None], cleared: Sequence[Cleared], trash: list[Any]
+    ) -> None:
+        self.others = others
+        self.prefixes = _prefixes(cleared)
+        self._cleared = cleared
+        self._trash = trash
+
+    def __del__(self) -> None:
+        self._trash.extend(self._cleared)
+
+    def __getitem__(self, place: Place) -> bytes | None:
+        bucket, key = place
+        if bucket is BUCKET and key.startswith(self.prefixes):
+            return self.others.get(place)
+        return self.others[place]
+
+    def __setitem__(self, place: Place, value: bytes | None) -> None:
+        self.others[place] = value
+
+    def __delitem__(self, place: Place) -> None:
+        del self.others[place]
+
+    def __iter__(self) -> Iterator[Place]:
+        deleted = ((BUCKET, key) for each in self._cleared for key in each.keys)
+        return chain(self.others, (place for place in deleted if place not in self.others))
+
+    def __len__(self) -> int:
+        return sum(1 for _ in self)
+
+    def __bool__(self) -> bool:
+        return True
+
+
+def _prefixes(cleared: Sequence[Cleared]) -> tuple[bytes, ...]:
+    return tuple(sorted({each.prefix for each in cleared}))

@@ -1,0 +1,89 @@
+"""Statements for large deletions, which would be slow if each key were handled like any other."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from itertools import chain, groupby, islice
+from typing import Final
+
+from sqlalchemy import Connection, and_, bindparam, delete, func, select
+
+from twistedkv.pb.keys import prefix_end
+from twistedkv.storage.backend import RevisionRow
+from twistedkv.storage.checksums import tombstone_checksums
+from twistedkv.storage.mvcc.cleared import BUCKET, MAX_KEY_BYTES, ClearingRecords, Place
+from twistedkv.storage.mvcc.spliced import Insertion, Spliced
+from twistedkv.storage.sql.dialect import Dialect
+from twistedkv.storage.sql.schema import buckets, revisions
+
+TOMBSTONES_PER_STATEMENT = 320  # 960 parameters; SQLite before 3.32 allowed 999
+STATEMENT_BYTES = 4 << 20  # of their keys
+_COLLECTED_ROWS: Final = 2_000  # other rows are inserted when there are so many
+_INSERT: Final = f"INSERT INTO {revisions.name} ({', '.join(revisions.c.keys())}) VALUES "
+
+_table: Final = buckets[BUCKET]
+_has_prefix: Final = and_(_table.c.key >= bindparam("start"), _table.c.key < bindparam("end"))
+_SUM: Final = select(func.sum(_table.c.checksum)).where(_has_prefix)
+_CLEAR: Final = delete(_table).where(_has_prefix)
+
+
+def insert_with_tombstones(
+    dialect: Dialect,
+    connection: Connection,
+    rows: Sequence[RevisionRow],
+    insert_rows: Callable[[Connection, Sequence[RevisionRow]], None],
+) -> None:
+    """Insert rows in order: the tombstones of large deletes straight from their keys, the others by ``insert_rows``."""
+    if not (isinstance(rows, Spliced) and dialect.tombstone_row):
+        insert_rows(connection, rows)
+        return
+    statement = _INSERT + ", ".join([dialect.tombstone_row] * TOMBSTONES_PER_STATEMENT)
+    others: list[RevisionRow] = []
+    for are_deletions, parts in groupby(rows.parts, lambda part: bool(part.deleted_keys)):
+        if not are_deletions:
+            others += chain.from_iterable(part.make() for part in parts)
+            continue
+        for tombstones in _groups(parts):
+            parameters = _parameters(tombstones)
+            if not parameters:
+                others += [RevisionRow(revision, key, 0, 0, 0, b"", True) for revision, key in tombstones]
+            if parameters or len(others) >= _COLLECTED_ROWS:
+                insert_rows(connection, others)
+                others = []
+            if parameters:
+                connection.exec_driver_sql(statement, parameters)
+    insert_rows(connection, others)
+
+
+def clear_prefixes(
+    dialect: Dialect, connection: Connection, records: Mapping[Place, bytes | None], sums: Counter[str]
+) -> Mapping[Place, bytes | None]:
+    """Delete the records that a batch deletes by their prefix. Returns the records that are still to be written.
+
+    Args:
+        sums: of the checksums in each bucket; they are updated.
+    """
+    # A database with a lower limit stores some keys as hashes, which do not have the prefix.
+    if not isinstance(records, ClearingRecords) or dialect.max_key_bytes < MAX_KEY_BYTES:
+        return records
+    for prefix in records.prefixes:
+        bounds = {"start": prefix, "end": prefix_end(prefix)}
+        sums[BUCKET.value] -= int(connection.execute(_SUM, bounds).scalar() or 0)
+        connection.execute(_CLEAR, bounds)
+    return records.others
+
+
+def _groups(parts: Iterable[Insertion[RevisionRow]]) -> Iterator[list[tuple[int, bytes]]]:
+    """The revision and key of each tombstone, in groups for one statement each."""
+    tombstones = chain.from_iterable(enumerate(part.deleted_keys, part.revision) for part in parts)
+    return iter(lambda: list(islice(tombstones, TOMBSTONES_PER_STATEMENT)), [])
+
+
+def _parameters(tombstones: Sequence[tuple[int, bytes]]) -> tuple[object, ...]:
+    """The parameters of the statement; none if the tombstones are too few or too large for it."""
+    numbers, keys = zip(*tombstones, strict=True)
+    if len(keys) < TOMBSTONES_PER_STATEMENT or sum(map(len, keys)) > STATEMENT_BYTES:
+        return ()
+    # sqlite3 searches for an adapter for each bytes, which takes longer than converting it.
+    return tuple(chain.from_iterable(zip(numbers, map(bytearray, keys), tombstone_checksums(tombstones), strict=True)))
