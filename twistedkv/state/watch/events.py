@@ -21,6 +21,7 @@ SHARED_BYTES = 64 << 10  # events and responses of this size are passed on by re
 
 _WATCH_ID, _FRAGMENT, _EVENTS = b"\x10", b"\x38\x01", b"\x5a"  # fields of WatchResponse
 _PUT, _DELETION, _PREVIOUS = b"\x12", b"\x08\x01\x12", b"\x1a"  # mvccpb.Event: its type and the tag of kv; prev_kv
+_SHORT_BYTES = 1024  # what precedes a shorter pair in an event is precomputed
 _KEPT_MESSAGES = 128
 _ID_AND_FRAGMENT_BYTES = 13  # at most
 
@@ -113,18 +114,18 @@ class ResponseEncoder:
         for place in places:
             revision = revisions[place]
             _, pair, previous, deleted = changes[place]
-            before_pair = (_DELETION if deleted else _PUT) + varint(len(pair))
-            length = len(before_pair) + len(pair)
+            length = len(pair)
             if prev_kv and previous is not None and revision > compacted:
                 if type(previous) is not bytes:
                     raise ValueError("the previous pair is not in memory")
                 before_previous = _PREVIOUS + varint(len(previous))
-                length += len(before_previous) + len(previous)
-                opening = _EVENTS + varint(length)
-                event: tuple[bytes, ...] = (opening + before_pair, pair, before_previous, previous)
+                previous_bytes = len(before_previous) + len(previous)
+                opening = _opening(deleted, length, previous_bytes)
+                event: tuple[bytes, ...] = (opening, pair, before_previous, previous)
+                length += previous_bytes
             else:
-                opening = _EVENTS + varint(length)
-                event = (opening + before_pair, pair)
+                opening = _OPENINGS[deleted][length] if length < _SHORT_BYTES else _opening(deleted, length, 0)
+                event = (opening, pair)
             length += len(opening)
 
             if revision != current:
@@ -155,6 +156,15 @@ class ResponseEncoder:
     def without_events(self, response: WatchResponse, revision: int, term: int) -> bytes:
         """Encode a response that concerns the watch itself."""
         return self.header(revision, term) + response.SerializeToString()
+
+
+def _opening(deleted: bool, pair_bytes: int, previous_bytes: int) -> bytes:
+    """An event up to its pair. ``previous_bytes`` is the size of the field that follows the pair."""
+    before_pair = (_DELETION if deleted else _PUT) + varint(pair_bytes)
+    return _EVENTS + varint(len(before_pair) + pair_bytes + previous_bytes) + before_pair
+
+
+_OPENINGS = {deleted: [_opening(deleted, size, 0) for size in range(_SHORT_BYTES)] for deleted in (False, True)}
 
 
 def _joined(parts: list[bytes], pieces: list[bytes]) -> list[bytes]:

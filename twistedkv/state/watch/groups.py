@@ -8,9 +8,12 @@ from collections.abc import Iterable, Iterator
 from twistedkv.slices import Steps
 from twistedkv.state.watch.budget import Budget
 from twistedkv.state.watch.events import Events, Response, WatchOptions
-from twistedkv.state.watch.ranges import RangeIndex
+from twistedkv.state.watch.ranges import RangeIndex, places_in
 from twistedkv.storage.mvcc.chunks import Evicted
-from twistedkv.storage.mvcc.store import ChangeSet
+from twistedkv.storage.mvcc.spliced import Insertion, Spliced
+from twistedkv.storage.mvcc.store import ChangeSet, KeyChange
+
+_COPIES_PER_ITEM = 16  # adding so many changes to a group's events takes as long as one item of a slice
 
 
 class Watch(ABC):
@@ -101,11 +104,24 @@ class WatchGroups:
             del self._groups[options]
             self.by_range.discard(options.key, options.range_end, group)
 
-    def match(self, change_sets: Iterable[ChangeSet], budget: Budget) -> Steps[dict[WatchGroup, Events]]:
-        """The events for each group that gets any. A group that is created meanwhile lacks the earlier ones."""
-        found: dict[WatchGroup, Events] = {}
+    def match(
+        self, change_sets: Iterable[ChangeSet], budget: Budget, found: dict[WatchGroup, Events] | None = None
+    ) -> Steps[dict[WatchGroup, Events]]:
+        """The events for each group that gets any. A group that is created meanwhile lacks the earlier ones.
+
+        Args:
+            found: earlier events, to which these are added.
+        """
+        found = {} if found is None else found
         index = self.by_range
         for revision, changes in change_sets:
+            if type(changes) is Spliced:
+                for part in changes.parts:
+                    if part.deleted_keys:
+                        yield from self._match_deletions(revision, part, budget, found)
+                    else:
+                        yield from self.match([ChangeSet(revision, part.make())], budget, found)
+                continue
             for change in changes:
                 groups = index.matching(change.key)
                 for group in groups:
@@ -124,3 +140,29 @@ class WatchGroups:
                 if budget.spend(index.lookup_items):
                     yield
         return found
+
+    def _match_deletions(
+        self, revision: int, part: Insertion[KeyChange], budget: Budget, found: dict[WatchGroup, Events]
+    ) -> Steps[None]:
+        """Like :meth:`match`, for ascending keys. A group gets a run of them, and unwatched ones get no changes."""
+        changes: list[KeyChange] = []
+        first = 0
+        while first < part.size:
+            lookup_items = self.by_range.lookup_items
+            keys = part.deleted_keys[first : first + max(1, budget.size.items // lookup_items)]
+            for group in self.by_range.near(keys):
+                options = group.options
+                places = places_in(keys, options.key, options.range_end)
+                if places and options.deletes:
+                    changes = changes or part.make()
+                    run = changes[first + places.start : first + places.stop]
+                    events = found.setdefault(group, Events([], []))
+                    events.revisions += [revision] * len(run)
+                    events.changes += run
+                    if options.prev_kv and any(type(change.previous) is Evicted for change in run):
+                        events.lacks_previous = True
+                if budget.spend(1 + len(places) // _COPIES_PER_ITEM):
+                    yield
+            first += len(keys)
+            if budget.spend(len(keys) * lookup_items):
+                yield

@@ -6,6 +6,7 @@ Nearly all watches are for single keys or prefixes. These are looked up in dicti
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right, insort
+from collections.abc import Iterable, Sequence
 from operator import itemgetter
 from typing import Any, Generic, TypeVar
 
@@ -87,6 +88,16 @@ class RangeIndex(Generic[T]):
                 found += [item for _, end, item in started if key < end]
         return found
 
+    def near(self, keys: Sequence[bytes]) -> list[T]:
+        """The items whose range contains one of these ascending keys, and maybe others; once for each range."""
+        found = [item for key in filter(self._keys.__contains__, keys) for item in self._keys[key]]
+        for length, prefixes in self._prefixes.items():
+            found += [item for head in _heads(keys, length) for item in prefixes.get(head, ())]
+        found += self._from_key_items[: bisect_right(self._from_keys, keys[-1])]
+        for length, ranges in self._others.items():
+            found += [item for head in _heads(keys, length) for _, _, item in ranges.get(head, ())]
+        return found
+
     def _estimate(self) -> None:
         self.lookup_items = 1 + (len(self._prefixes) + self._other_count) // _COMPARISONS_PER_ITEM
 
@@ -98,3 +109,15 @@ class RangeIndex(Generic[T]):
             return self._prefixes.setdefault(len(key), {}), key, item
         common = next((at for at, pair in enumerate(zip(key, range_end, strict=False)) if pair[0] != pair[1]), len(key))
         return self._others.setdefault(common, {}), key[:common], (key, range_end, item)
+
+
+def places_in(keys: Sequence[bytes], key: bytes, range_end: bytes) -> range:
+    """Which of these ascending keys are in a range."""
+    end = len(keys) if range_end == FROM_KEY else bisect_left(keys, range_end or key + b"\0")
+    return range(bisect_left(keys, key), end)
+
+
+def _heads(keys: Sequence[bytes], length: int) -> Iterable[bytes]:
+    """The different beginnings of ascending keys."""
+    first = keys[0][:length]
+    return (first,) if first == keys[-1][:length] else dict.fromkeys([key[:length] for key in keys])
