@@ -368,6 +368,12 @@ class Config:
     value_cache_bytes: int = _limits(
         types.SIZE, "Maximum memory for cached values. Other values are read from the database.", default="512MiB"
     )
+    busy_poll_s: float = _limits(
+        types.DURATION,
+        "While requests follow each other this closely, look for the next one instead of sleeping. That speeds up "
+        "sequential clients, but can keep a core busy. 0 turns it off; at most 1ms is used.",
+        default="250us",
+    )
     enable_lease_checkpoint: bool = _limits(
         types.BOOL,
         "Replicate the remaining TTL of leases every five minutes, so that a new leader does not reset it to the full "

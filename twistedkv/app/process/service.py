@@ -16,6 +16,7 @@ from twisted.internet.defer import Deferred, TimeoutError
 from twisted.logger import ILogObserver, Logger
 from twisted.python.components import Componentized
 
+from twistedkv.app.process.busypoll import BusyPoller
 from twistedkv.app.process.garbage import GarbagePolicy
 from twistedkv.app.process.launch import HALTED_STATUS, REMOVED_STATUS, START_FAILED_STATUS, Launch, stop_once
 from twistedkv.app.process.logging import Log
@@ -108,10 +109,11 @@ class MemberProcess(MultiService):
 class _Tuning(Service):
     """Starts and stops what affects the whole process. Turns are not measured while ``member`` starts."""
 
-    def __init__(self, member: MemberService, garbage: GarbagePolicy, turns: TurnMonitor) -> None:
+    def __init__(self, member: MemberService, garbage: GarbagePolicy, turns: TurnMonitor, poller: BusyPoller) -> None:
         self._member = member
         self._garbage = garbage
         self._turns = turns
+        self._poller = poller
 
     def startService(self) -> None:
         super().startService()
@@ -120,11 +122,13 @@ class _Tuning(Service):
 
     def _ready(self, _: None) -> None:
         sys.setswitchinterval(SWITCH_INTERVAL_S)
+        self._poller.start()  # first, so that polling does not count as part of a turn
         self._turns.start()
 
     def stopService(self) -> None:
         super().stopService()
         self._turns.stop()
+        self._poller.stop()
         self._garbage.stop()
 
 
@@ -143,5 +147,5 @@ def make_service(config: Config, reactor: object, log: Log | None = None, *, dae
     assemble = partial(assemble_member, while_loading=garbage.while_loading, process_metrics=turns)
     member = MemberService(config, reactor, assemble)
     process = MemberProcess(member, cast(Reactor, reactor), launch, log)
-    _Tuning(member, garbage, turns).setServiceParent(process)
+    _Tuning(member, garbage, turns, BusyPoller(reactor, config.busy_poll_s)).setServiceParent(process)
     return process

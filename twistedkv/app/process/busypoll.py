@@ -1,0 +1,81 @@
+"""Lets the reactor look for events for a moment before it sleeps, as long as they follow each other closely.
+
+Waking a sleeping process takes longer than a small request does, especially in a virtual machine. A linearizable read
+in a cluster needs four such wake-ups in a row. Go's runtime and Linux's driver for idle virtual CPUs also poll first.
+
+Polling ends by itself when events become rarer, so an idle member never does it. Any other process that wants the core
+gets it first.
+"""
+
+from __future__ import annotations
+
+import os
+import select
+from collections.abc import Callable
+from time import perf_counter
+from typing import Any, Final
+
+MAX_LIMIT_S: Final = 0.001  # timers are late by this much at most
+# Each wait that polling has saved, or would have saved, earns one point. Each other wait costs PENALTY.
+MIN_POINTS: Final = 4  # for polling
+MAX_POINTS: Final = 16
+PENALTY: Final = 2
+
+Events = list[tuple[int, int]]
+
+
+class BusyPoller:
+    """Takes the place of the epoll instance in which the reactor waits.
+
+    Args:
+        limit_s: for how long it polls before it sleeps.
+        now_s: a monotonic clock.
+    """
+
+    def __init__(self, reactor: Any, limit_s: float, now_s: Callable[[], float] = perf_counter) -> None:
+        self._reactor = reactor
+        self._limit_s = min(limit_s, MAX_LIMIT_S)
+        self._now_s = now_s
+        self._inner: Any = None  # the reactor's own
+        self._points = 0
+
+    def start(self) -> None:
+        """Call it on the reactor's thread. Does nothing if the limit is 0, or if the reactor does not use epoll."""
+        if self._limit_s > 0 and isinstance(getattr(self._reactor, "_poller", None), getattr(select, "epoll", ())):
+            self._inner, self._reactor._poller = self._reactor._poller, self
+
+    def stop(self) -> None:
+        """Let the reactor sleep at once again."""
+        if self._inner is not None:
+            self._reactor._poller = self._inner
+
+    # --- called by the reactor, as its poller ------------------------------------------------------------------------
+
+    def poll(self, timeout_s: float, max_events: int) -> Events:
+        """Like :meth:`select.epoll.poll`."""
+        events: Events
+        if not timeout_s:
+            events = self._inner.poll(0, max_events)
+        elif self._points >= MIN_POINTS:
+            events = self._poll_until(self._now_s() + self._limit_s, max_events)
+            self._score(is_short=bool(events))
+            events = events or self._inner.poll(timeout_s, max_events)
+        else:
+            began_s = self._now_s()
+            events = self._inner.poll(timeout_s, max_events)
+            # This wait also includes the time to wake up, which polling would have saved.
+            self._score(is_short=bool(events) and self._now_s() - began_s < 2 * self._limit_s)
+        return events
+
+    def _poll_until(self, end_s: float, max_events: int) -> Events:
+        while True:
+            events: Events = self._inner.poll(0, max_events)
+            if events or self._now_s() >= end_s:
+                return events
+            os.sched_yield()
+
+    def _score(self, *, is_short: bool) -> None:
+        self._points = min(self._points + 1, MAX_POINTS) if is_short else max(self._points - PENALTY, 0)
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._inner, name)
