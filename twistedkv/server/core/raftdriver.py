@@ -35,7 +35,7 @@ from twistedkv.server.core.watchdog import Watchdog
 from twistedkv.server.persistence.walwriter import WALWriter
 from twistedkv.storage.backend import BackendError
 
-DEFER_MS: Final = 2  # for which a busy leader holds back the messages that no client waits for
+DEFER_MS: Final = 5  # for which a busy leader holds back the messages that no client waits for
 
 _log = Logger()
 
