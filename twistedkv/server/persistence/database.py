@@ -125,10 +125,11 @@ class MemberDatabase:
         if batch or v2_records:
             rows = self._store.batch_rows + len(batch.records) + v2_records
             size = self._store.batch_bytes + self._v2.hub.history.fresh_bytes
-            if rows > self._reported_rows:
-                self.times.record(self._store.revision, self.applier.applied_index)
-            self._write_behind.dirty(rows - self._reported_rows, size - self._reported_bytes)
+            new_rows, new_bytes = rows - self._reported_rows, size - self._reported_bytes
             self._reported_rows, self._reported_bytes = rows, size
+            if new_rows > 0:
+                self.times.record(self._store.revision, self.applier.applied_index)
+            self._write_behind.dirty(new_rows, new_bytes)  # last, because it may take the batch
 
     def record_applied(self) -> None:
         """Add the applied index to the next write, even if nothing else has changed."""

@@ -12,6 +12,7 @@ from tests.support.workers import InlineWorker, SteppedWorker
 from twistedkv.server.metrics.metrics import Metrics
 from twistedkv.server.persistence.database import MAX_CALLS, STOP_FLUSH_S, MemberDatabase
 from twistedkv.server.persistence.timerecorder import TimeRecorder
+from twistedkv.server.persistence.writebehind import FULL_ROWS
 from twistedkv.state.apply import Alarms, Applier
 from twistedkv.state.cluster.members import MemberInfo, Membership
 from twistedkv.state.lease import Lessor
@@ -49,6 +50,28 @@ class _Closed(MemoryBackend):
 
     def close(self) -> None:
         self.members = len(self.records(Bucket.MEMBERS))
+
+
+class BacklogTests(SynchronousTestCase):
+    def test_changes_after_a_full_batch(self) -> None:
+        """A full batch is taken while it is being reported. The next changes count from zero."""
+        applier, worker = new_applier(), SteppedWorker()
+        store, database = applier.store, writer_of(applier, MemoryBackend(), worker, Clock())
+
+        def put(count: int) -> None:
+            store.begin()
+            for number in range(count):
+                store.put(b"%d" % number, b"value", 0)
+            store.end()
+            database.changed()
+
+        put(FULL_ROWS)
+        self.assertEqual(store.batch_rows, 0)
+        worker.drain()
+        put(1)
+        self.assertEqual(database.backlog_bytes, store.batch_bytes)
+        put(FULL_ROWS - 1)
+        self.assertEqual(store.batch_rows, 0)
 
 
 class HangTests(SynchronousTestCase):
