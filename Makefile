@@ -125,9 +125,11 @@ ten-million: .venv/.dev ## Start a member with ten million keys on each storage,
 takeover: .venv/.dev etcd ## Replace a stopped etcd cluster that has a million keys, in less than a minute.
 	$(PY) -m bench.takeover
 
-bench: .venv/.dev etcd ## Compare a member with etcd on this machine, also under Kubernetes, and the storages with each other.
-	$(PY) -m bench --chart=docs/images/performance.svg
-	$(PY) -m bench --members=3 --rows=put-50x1,put-10x20,range-50x1,range-10x20,put-1x1,range-1x1
+bench: .venv/.dev etcd ## Compare a member with etcd on this machine, also under Kubernetes, and the storages with each other. Needs h2load and valgrind.
+	$(PY) -m bench.headline --chart=docs/images/performance.svg
+	for feature in encryption shipping; do $(PY) -m bench.headline --baseline=twistedkv --candidate=$$feature \
+		--generators=h2load --loads=put-10x20 --members=1 --seconds=10 --pairs=5 || exit; done
+	$(PY) -m bench
 	$(PY) -m bench.polls
 	$(PY) -m bench.storages
 	$(PY) -m bench.kubernetes
