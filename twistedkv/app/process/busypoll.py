@@ -4,7 +4,8 @@ Waking a sleeping process takes longer than a small request does, especially in 
 in a cluster needs four such wake-ups in a row. Go's runtime and Linux's driver for idle virtual CPUs also poll first.
 
 Polling ends by itself when events become rarer, so an idle member never does it. Any other process that wants the core
-gets it first.
+gets it first. But Linux then lets that process use up its time slice, while it would interrupt it for one that wakes
+up. So polling pauses after it has lost the core for long.
 """
 
 from __future__ import annotations
@@ -12,14 +13,18 @@ from __future__ import annotations
 import os
 import select
 from collections.abc import Callable
+from math import inf
 from time import perf_counter
 from typing import Any, Final
 
-MAX_LIMIT_S: Final = 0.001  # timers are late by this much at most
+MAX_LIMIT_S: Final = 0.001  # timers can be late by the limit
 # Each wait that polling has saved, or would have saved, earns one point. Each other wait costs PENALTY.
 MIN_POINTS: Final = 4  # for polling
 MAX_POINTS: Final = 16
 PENALTY: Final = 2
+LOST_S: Final = 0.001  # polling that ends so much too late has lost the core
+PAUSE_FACTOR: Final = 50  # it then pauses so many times as long as it was late
+MAX_PAUSE_S: Final = 1.0
 
 Events = list[tuple[int, int]]
 
@@ -38,6 +43,7 @@ class BusyPoller:
         self._now_s = now_s
         self._inner: Any = None  # the reactor's own
         self._points = 0
+        self._paused_until_s = -inf
 
     def start(self) -> None:
         """Call it on the reactor's thread. Does nothing if the limit is 0, or if the reactor does not use epoll."""
@@ -54,14 +60,19 @@ class BusyPoller:
     def poll(self, timeout_s: float, max_events: int) -> Events:
         """Like :meth:`select.epoll.poll`."""
         events: Events
-        if not timeout_s:
-            events = self._inner.poll(0, max_events)
+        began_s = self._now_s()
+        if not timeout_s or began_s < self._paused_until_s:
+            events = self._inner.poll(timeout_s, max_events)
         elif self._points >= MIN_POINTS:
-            events = self._poll_until(self._now_s() + self._limit_s, max_events)
+            end_s = began_s + self._limit_s
+            events = self._poll_until(end_s, max_events)
             self._score(is_short=bool(events))
-            events = events or self._inner.poll(timeout_s, max_events)
+            late_s = self._now_s() - end_s
+            if late_s > LOST_S:  # timers may be due now, so do not sleep
+                self._paused_until_s = end_s + min(PAUSE_FACTOR * late_s, MAX_PAUSE_S)
+            elif not events:
+                events = self._inner.poll(timeout_s, max_events)
         else:
-            began_s = self._now_s()
             events = self._inner.poll(timeout_s, max_events)
             # This wait also includes the time to wake up, which polling would have saved.
             self._score(is_short=bool(events) and self._now_s() - began_s < 2 * self._limit_s)

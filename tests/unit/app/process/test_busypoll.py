@@ -9,7 +9,7 @@ from twisted.internet.epollreactor import EPollReactor
 from twisted.internet.testing import MemoryReactorClock
 from twisted.trial.unittest import SynchronousTestCase
 
-from twistedkv.app.process.busypoll import MAX_LIMIT_S, MAX_POINTS, MIN_POINTS, BusyPoller
+from twistedkv.app.process.busypoll import MAX_LIMIT_S, MAX_PAUSE_S, MAX_POINTS, MIN_POINTS, BusyPoller
 
 LIMIT_S = 0.00025
 POLL_S = 0.00001  # what a call of epoll takes
@@ -23,14 +23,15 @@ class ScriptedEpoll:
         self.now_s = self.polled_s = 0.0
         self.event_s = inf
         self.sleeps = 0
+        self.poll_s = POLL_S  # longer if another process takes the core
 
     def poll(self, timeout_s, max_events):
         if timeout_s:
             self.sleeps += 1
             self.now_s = min(self.event_s, self.now_s + timeout_s)
         else:
-            self.now_s += POLL_S
-            self.polled_s += POLL_S
+            self.now_s += self.poll_s
+            self.polled_s += self.poll_s
         return EVENTS if self.now_s >= self.event_s else []
 
 
@@ -69,6 +70,26 @@ class BusyPollerTests(SynchronousTestCase):
         self.script()
         self.wait(300, 1.1 * LIMIT_S)
         self.assertLess(self.epoll.polled_s, 0.35 * self.epoll.now_s)
+
+    def test_core_is_shared_with_a_busy_process(self) -> None:
+        """Each attempt to poll loses a time slice. That takes only a small part of the time."""
+        self.script()
+        self.epoll.poll_s = 0.004
+        self.wait(10_000, LIMIT_S / 2)
+        self.assertLess(self.epoll.polled_s, 0.05 * self.epoll.now_s)
+
+    def test_polling_resumes_after_a_stall(self) -> None:
+        """The reactor first gets to run its timers."""
+        self.script()
+        self.wait(100, LIMIT_S / 2)
+        self.epoll.event_s, self.epoll.poll_s, self.epoll.sleeps = inf, 60.0, 0
+        self.assertEqual(self.poller.poll(1.0, 1), [])
+        self.assertEqual(self.epoll.sleeps, 0)
+        self.epoll.poll_s = POLL_S
+        self.wait(1, MAX_PAUSE_S / 2)
+        self.wait(1, MAX_PAUSE_S / 2)
+        self.wait(100, LIMIT_S / 2)
+        self.assertEqual(self.epoll.sleeps, 0)
 
     def test_timers_are_no_load(self) -> None:
         self.script()
