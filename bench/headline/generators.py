@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import re
 import subprocess
+from contextlib import closing
 from dataclasses import dataclass
 from enum import Enum
 from pathlib import Path
 from typing import Final, Protocol
 
+from tests.support.clients.v3 import GrpcioClient
 from tests.support.etcd.clients import benchmark_binary
 from tests.support.programs import require
 from tests.support.servers.processes import HANG_S, ServerProcess
@@ -94,6 +96,8 @@ class H2load:
         request = PutRequest(key=KEY, value=VALUE) if load.method is Method.PUT else RangeRequest(key=KEY)
         body = server.directory / "request"
         body.write_bytes(frame_message(request.SerializeToString()))
+        # The size of a put's response grows with the revision. Puts are checked by that revision instead.
+        response = _read(server) if load.method is Method.RANGE else b""
         report = _output(
             seconds,
             require("h2load", package="nghttp2-client"),
@@ -105,7 +109,7 @@ class H2load:
             "--header=te: trailers",
             f"{server.endpoint}/etcdserverpb.KV/{load.method.value}",
         )
-        return read_h2load(report, load, seconds)
+        return read_h2load(report, response, seconds)
 
 
 class EtcdBenchmark:
@@ -139,11 +143,15 @@ class EtcdBenchmark:
         return read_benchmark(report, total)
 
 
-def read_h2load(report: str, load: Load, seconds: float) -> Sent:
-    """Read the report of h2load. It takes a gRPC error for a success, but such a response has no message."""
+def read_h2load(report: str, response: bytes, seconds: float) -> Sent:
+    """Read the report of h2load. It takes a gRPC error for a success, but such a response has no message.
+
+    Args:
+        response: no successful response is shorter.
+    """
     requests = int(_found(r"(\d+) succeeded, 0 failed, 0 errored, 0 timeout", report))
     data_bytes = int(_found(r"\((\d+)\) data", report))
-    least_bytes = len(frame_message(VALUE if load.method is Method.RANGE else b""))
+    least_bytes = len(frame_message(response))
     if not requests or data_bytes < requests * least_bytes:
         raise LoadFailed(f"the responses are too short:\n{report}")
     return Sent(requests, seconds)
@@ -156,6 +164,15 @@ def read_benchmark(report: str, total: int) -> Sent:
     seconds = float(_found(r"Total:\s+(\S+) secs", report))
     slowest = re.search(r"99% in (\S+) secs", report)  # is missing after fewer than 100 requests
     return Sent(total, seconds, float(slowest[1]) * 1000 if slowest else None)
+
+
+def _read(server: ServerProcess) -> bytes:
+    """The server's response to the range that is measured."""
+    with closing(GrpcioClient(server)) as client:
+        result = client.call(RangeRequest(key=KEY))
+    if result.message is None:
+        raise LoadFailed(f"the server refuses a range: {result.text}")
+    return result.message.SerializeToString()
 
 
 def _found(pattern: str, report: str) -> str:

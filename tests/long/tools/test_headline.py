@@ -10,7 +10,7 @@ from xml.etree import ElementTree
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from bench.headline.generators import EtcdBenchmark, H2load, Load, LoadFailed, Method
+from bench.headline.generators import EtcdBenchmark, H2load, Load, LoadFailed, Method, read_h2load
 from bench.headline.report import Pairs, Ratio
 from bench.headline.runs import SERVERS, Row, Run, Server, run
 from tests import ROOT
@@ -46,6 +46,13 @@ class HeadlineTests(SynchronousTestCase):
         for generator in (H2load(), EtcdBenchmark()):
             with self.assertRaises(LoadFailed):
                 run(Row(generator, Load(Method.PUT, 2, 2), 1), full, 1.0)
+
+    def test_one_refused_range_is_noticed(self) -> None:
+        """h2load counts it as a success, so only its missing bytes show it."""
+        response = bytes(295)  # 300 with its prefix
+        report = "1000 succeeded, 0 failed, 0 errored, 0 timeout\n({}) data"
+        self.assertEqual(read_h2load(report.format(300_000), response, 1.0).requests, 1000)
+        self.assertRaises(LoadFailed, read_h2load, report.format(299_700), response, 1.0)
 
     def test_ratios_are_those_of_pairs(self) -> None:
         """A machine that gets ten times as fast between two pairs does not widen the spread."""
