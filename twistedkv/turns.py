@@ -6,6 +6,7 @@ from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
 from time import perf_counter
+from types import GeneratorType
 from typing import Any, Final, TypeVar
 
 from twisted.internet.defer import Deferred
@@ -60,7 +61,7 @@ class Slicer:
         cancels what they wait for.
         """
         outcome: Deferred[T] = Deferred(lambda _: self._cancel(work))
-        work = _Work(steps, outcome)
+        work = _Work(steps if isinstance(steps, GeneratorType) else _as_generator(steps), outcome)
         self._resume(None, work)
         return outcome
 
@@ -130,3 +131,8 @@ class Slicer:
             else:
                 work.awaited = awaited
                 awaited.addBoth(self._resume, work)
+
+
+def _as_generator(steps: Steps[T]) -> Steps[T]:
+    """Wrap the steps of a compiled module. Those cannot tell if they are running, and are not closed when dropped."""
+    return (yield from steps)

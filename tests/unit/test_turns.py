@@ -1,5 +1,7 @@
 """The slicer shares each turn between all work that waits."""
 
+from collections.abc import Generator
+
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
@@ -7,6 +9,19 @@ from twisted.trial.unittest import SynchronousTestCase
 from twistedkv.errors import StoppedError
 from twistedkv.slices import at_once
 from twistedkv.turns import Slicer
+
+
+class CompiledSteps(Generator):
+    """Has only the methods of a generator, like those of a compiled module."""
+
+    def __init__(self, steps):
+        self._steps = steps
+
+    def send(self, value):
+        return self._steps.send(value)
+
+    def throw(self, *error):
+        return self._steps.throw(*error)
 
 
 class SlicerTests(SynchronousTestCase):
@@ -34,6 +49,13 @@ class SlicerTests(SynchronousTestCase):
         self.clock.pump([1, 1, 1])
         self.assertEqual([self.successResultOf(each) for each in (large, late)], ["b", "c"])
         self.assertEqual(self.clock.getDelayedCalls(), [])
+
+    def test_compiled_steps_can_be_cancelled(self):
+        """Steps that are no generator of Python's own are closed, too."""
+        outcome = self.slicer.run(CompiledSteps(self.work("a", 9)))
+        outcome.cancel()
+        self.failureResultOf(outcome, CancelledError)
+        self.assertEqual(self.closed, ["a"])
 
     def test_waiting(self):
         """The result or the error of a Deferred arrives in the work that yields it."""

@@ -12,6 +12,8 @@ from collections.abc import Callable, Sequence
 from math import inf
 from typing import Final
 
+from mypy_extensions import mypyc_attr
+
 from twistedkv.errors import Code, KVError, RPCError, StoppedError
 from twistedkv.pb.methods import ENDLESS_PATHS
 from twistedkv.protocols.grpc.framing import PREFIX, PREFIX_BYTES, WHOLE, MessageReader, frame_message, frame_messages
@@ -46,12 +48,13 @@ _OK_BLOCK: Final = trailers(0, "")
 _OK_START: Final = HEAD.pack(len(_OK_BLOCK) << 8 | frames.HEADERS, END_HEADERS | END_STREAM, 0)[:5]
 
 
+@mypyc_attr(native_class=False)  # calls have weak references, which outlive the objects of a native class
 class GrpcCall(Call, Stream):
     """One RPC over HTTP/2. It is both the call that the handler sees and the connection's stream."""
 
     __slots__ = ("connection", "request", "stream_id")
 
-    connection: GrpcServerConnection
+    connection: "GrpcServerConnection"  # noqa: UP037 - mypyc would use the class before it exists
     request: Request
     stream_id: int
 
@@ -468,8 +471,8 @@ class GrpcServerConnection(ServerConnection[Request]):
             if request is None:
                 try:
                     request = self._head_of(stream_id, block)
-                except StreamError as error:
-                    self._fail_stream(error)
+                except StreamError as malformed:
+                    self._fail_stream(malformed)
                     at = body
                     break
             method = request.method

@@ -11,6 +11,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final, Generic, TypeVar
 
+from mypy_extensions import mypyc_attr
+
 from twistedkv.protocols.http2 import frames
 from twistedkv.protocols.http2.flow import Inflow, Outflow
 from twistedkv.protocols.http2.frames import HEAD, HEAD_BYTES, MAX_STREAM_ID, ErrorCode, ProtocolError, StreamError
@@ -27,6 +29,7 @@ _UNPACK_HEAD: Final = HEAD.unpack_from
 H = TypeVar("H")  # parsed headers; defined by the subclass
 
 
+@mypyc_attr(allow_interpreted_subclasses=True)  # the client is not compiled
 class Connection(Generic[H]):
     """One side of an HTTP/2 connection.
 

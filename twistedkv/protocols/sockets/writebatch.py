@@ -21,7 +21,7 @@ from twistedkv.turns import Slicer
 
 MAX_AT_ONCE: Final = 64  # connections
 
-_log = Logger()
+_log = Logger(__name__)
 
 
 class Flushable(Protocol):

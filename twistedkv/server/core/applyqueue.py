@@ -63,7 +63,7 @@ _TXN: Final = Applied("v3", "Txn", True)
 _COMPACTION: Final = Applied("v3", "Compaction", True)
 _V2_SET: Final = Applied("v2", "PUT", True)
 
-_log = Logger()
+_log = Logger(__name__)
 
 
 @dataclass(kw_only=True, eq=False)

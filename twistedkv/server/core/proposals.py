@@ -52,12 +52,12 @@ from twistedkv.state.cluster.members import Membership
 from twistedkv.state.operations import Transaction
 from twistedkv.state.v2.requests import ValueSet, encode_entry, is_v2_entry
 
-MAX_PENDING_BYTES: Final = 64 << 20  # of requests not proposed yet; above this, new ones are refused
-MAX_WAITING_BYTES: Final = 128 << 20  # the same for all requests without an answer, also those sent to the leader
-MAX_BATCH_BYTES: Final = 4 << 20  # of requests proposed at once; a batch can exceed Raft's limits by its own size
+MAX_PENDING_BYTES = 64 << 20  # of requests not proposed yet; above this, new ones are refused
+MAX_WAITING_BYTES = 128 << 20  # the same for all requests without an answer, also those sent to the leader
+MAX_BATCH_BYTES = 4 << 20  # of requests proposed at once; a batch can exceed Raft's limits by its own size
 V2_MAX_BYTES: Final = 12 << 20  # of a v2 request: Go accepts forms of 10 MiB, and etcd has no other limit
 
-_MAX_UNAPPLIED: Final = 5_000  # entries; etcd server/etcdserver/v3_server.go, maxGapBetweenApplyAndCommitIndex
+_MAX_UNAPPLIED = 5_000  # entries; etcd server/etcdserver/v3_server.go, maxGapBetweenApplyAndCommitIndex
 _HEADER_TAG: Final = varint(100 << 3 | 2)  # InternalRaftRequest.header
 _HEADER_STARTS: Final = tuple(_HEADER_TAG + bytes((size + 1, 0x08)) for size in range(11))  # by the length of the ID
 

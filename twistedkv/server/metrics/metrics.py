@@ -49,7 +49,7 @@ DEFRAG_SECONDS: Final = tuple(0.1 * 2**n for n in range(13))
 HASH_SECONDS: Final = tuple(0.01 * 2**n for n in range(15))
 COMPACTION_MS: Final = tuple(100.0 * 2**n for n in range(14))
 PAUSE_MS: Final = tuple(float(2**n) for n in range(13))
-CALL_SECONDS: Final = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0)
+CALL_SECONDS: Final[tuple[float, ...]] = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0)
 APPLY_SECONDS: Final = tuple(0.0001 * 2**n for n in range(20))
 LEASE_SECONDS: Final = tuple(float(2**n) for n in range(24))
 

@@ -14,8 +14,10 @@ from bisect import bisect_left, bisect_right
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from copy import copy
-from itertools import compress, count, islice
+from itertools import chain, compress, count, islice
 from typing import Final, NamedTuple
+
+from mypy_extensions import mypyc_attr
 
 from twistedkv.slices import Steps
 from twistedkv.storage.backend import FROM_KEY
@@ -39,6 +41,7 @@ class Extent(NamedTuple):
     value_bytes: int  # whether the values are in memory or not
 
 
+@mypyc_attr(allow_interpreted_subclasses=True)  # or copy() would call __init__
 class KeyIndex:
     """Ordered map of the live keys, in memory. Callers that change it must also write the rows to the database.
 
@@ -65,7 +68,7 @@ class KeyIndex:
         return self._length
 
     def __iter__(self) -> Iterator[bytes]:
-        return (key for chunk in self.chunks for key in chunk.keys)
+        return chain.from_iterable(chunk.keys for chunk in self.chunks)
 
     @property
     def revision_sum(self) -> int:

@@ -35,7 +35,7 @@ META_COMPACTION_DONE = b"finished_compact_revision"  # decimal; compaction has d
 
 FEW_KEYS: Final = 16  # the rows and events for a delete of more keys are created when they are read
 # A delete counts as at most so many rows of the batch. They take no memory yet, so later writes need not wait for them.
-DELETE_WEIGHT_ROWS: Final = 10_000
+DELETE_WEIGHT_ROWS = 10_000
 _new: Final = tuple.__new__  # creates a NamedTuple in half the time
 _ROW_BYTES: Final = 200  # memory of a row or a record, without key and value
 
