@@ -19,6 +19,9 @@ TIER := $(TRIAL) -j 4
 TIMED_TESTS := $(patsubst %,tests/long/test_%.py,alerts bucket etcdctl_check idle lost_network outages services_outage standby)
 UNTIMED_TESTS = $(filter-out $(TIMED_TESTS),$(shell find tests/long -name 'test_*.py' | sort))
 
+# What `make compiled` runs.
+TARGETS := test
+
 # What an installation copies; the package itself is used where it is.
 INSTALLED := pyproject.toml tap/twisted/plugins/twistedkv_tap.py
 
@@ -44,6 +47,7 @@ check: .venv/.dev .venv/.protoc ## Check style, types and generated files.
 	$(PY) -m ruff format --check .
 	$(PY) -m ruff check .
 	$(PY) -m mypy
+	$(PY) -m tools.compiling check
 	$(PROTOC_PY) tools/protobuf.py --check
 	$(PY) -m tools.configuration | diff -u docs/configuration.md -
 	$(PY) -m tools.manpage | diff -u man/twistedkv.1 -
@@ -87,6 +91,11 @@ test-install: .venv/.dev ## Install the package into new virtual environments an
 
 test-lowest: .venv/.lowest ## Run the tests in memory on the lowest declared versions of the dependencies.
 	.venv/lowest/bin/python -m twisted.trial -j 2 tests.system.client.test_openssl tests.unit
+
+# The copy shares .venv. --old-file keeps make from installing the copy there in place of the checkout.
+compiled: .venv/.dev ## Run `make test`, or the targets in TARGETS, in a compiled copy of the checkout. Needs gcc.
+	$(PY) -m tools.compiling copy
+	cd build/compiled && PYTHONPATH="$$PWD" $(MAKE) --old-file=.venv/.dev --old-file=.venv/.lowest $(TARGETS)
 
 coverage: .venv/.dev ## Demand full branch coverage of Raft, the state machine and the WAL's format.
 	$(PY) -m coverage run -m twisted.trial tests.unit.raft tests.unit.state tests.unit.storage.wal \

@@ -103,6 +103,28 @@ class InstallTests(InstallCase):
         self.check("--editable")
 
 
+class CompiledTests(InstallCase):
+    def setUp(self) -> None:
+        super().setUp()
+        self.make_environment(sys.executable)
+
+    def install(self, *variables: str) -> str:
+        """Install the checkout with these variables, and return what ``twistedkv --version`` says."""
+        self.run_in("env", *variables, sys.executable, "-m", "pip", "--python", self.python, "install", str(ROOT))
+        return self.run_in(str(self.directory / "venv" / "bin" / "twistedkv"), "--version")
+
+    def test_compiled(self) -> None:
+        """The switch installs the compiled build, and leaves no library among the sources."""
+        self.assertIn("compiled", self.install("HATCH_BUILD_HOOKS_ENABLE=1"))
+        self.assertEqual(list((ROOT / "twistedkv").rglob("*.so")), [])
+
+    def test_without_a_compiler(self) -> None:
+        """The switch then fails and says what to install. Without the switch, no compiler is needed."""
+        with self.assertRaisesRegex(self.failureException, "gcc and python3-dev"):
+            self.install("HATCH_BUILD_HOOKS_ENABLE=1", "CC=no-such-compiler")
+        self.assertNotIn("compiled", self.install("CC=no-such-compiler"))
+
+
 class InstallPageTests(DocumentationCase):
     def test_install(self) -> None:
         """The commands in ``docs/install.md`` install the server, use it, and remove it."""

@@ -21,7 +21,6 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 from twisted.python.runtime import seconds as wall_clock
 
-import twistedkv
 from twistedkv.app.data.directory import DataDirectoryError
 from twistedkv.app.freeports import real_ports
 from twistedkv.app.healing.state import Healing
@@ -35,6 +34,7 @@ from twistedkv.app.tree import OrderedMultiService
 from twistedkv.config.addresses import is_local
 from twistedkv.config.options import Config
 from twistedkv.config.sources import one_line
+from twistedkv.config.version import described_version
 from twistedkv.errors import MustStopError
 from twistedkv.protocols.tls.contexts import CertificateError
 from twistedkv.reactor import Reactor
@@ -182,7 +182,7 @@ class MemberService(OrderedMultiService):
         Service.startService(self)
         self._phase, self._failure = _Phase.STARTING, None
         self._healing = Healing(self._platform.monotonic_s)
-        _log.info("starting twistedkv {version}", version=twistedkv.__version__)
+        _log.info("starting twistedkv {version}", version=described_version())
         if getattr(self._reactor, "seconds", None) is wall_clock:
             _log.warn("timers stop if the system clock is set back; call use_monotonic_time(reactor) first")
         self._starting = Deferred.fromCoroutine(self._try_to_start())

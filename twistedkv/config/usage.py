@@ -12,10 +12,10 @@ from pathlib import Path
 
 from twisted.python import usage
 
-import twistedkv
 from twistedkv.config.load import KNOWN, load_config
 from twistedkv.config.options import OPTIONS, Config
 from twistedkv.config.sources import ConfigError, Option, parse_flags
+from twistedkv.config.version import described_version
 
 USAGE_STATUS = 2  # exit status for an invalid configuration
 _HELP = {"--help", "-help", "-h"}
@@ -54,7 +54,7 @@ class MemberOptions(usage.Options):
 
     def opt_version(self) -> None:
         """Print the version of twistedkv and exit."""
-        _print(f"twistedkv {twistedkv.__version__}\n")
+        _print(f"twistedkv {described_version()}\n")
         raise SystemExit(0)
 
     def getSynopsis(self) -> str:

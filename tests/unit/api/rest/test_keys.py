@@ -5,6 +5,7 @@ from __future__ import annotations
 from datetime import UTC, datetime
 from urllib.parse import quote
 
+from tests.support.compiled import needs_plain_build
 from tests.support.cputime import cpu_seconds
 from tests.support.membercase import started
 from tests.support.rest import RestCase
@@ -234,6 +235,7 @@ class RefusalTests(RestCase):
         last = self.member.audited[-1]
         self.assertEqual((last["certificate"], last["keys"], last["changed"]), ("ann", ["a"], True))
 
+    @needs_plain_build
     def test_bug(self) -> None:
         """An unexpected error is logged, and its text is not shown."""
         self.patch(self.member.applier.executor, "get", lambda request: {}["secret"])

@@ -6,6 +6,7 @@ from google.protobuf.message import DecodeError
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.calls import RecordedCall
+from tests.support.compiled import needs_plain_build
 from tests.support.membercase import started
 from tests.support.services import ME, ServingMember
 from twistedkv.errors import OldAuthRevisionError, PermissionDeniedError, RequestTimeoutError
@@ -17,6 +18,7 @@ from twistedkv.state.oldreads import nest
 class UnexpectedErrorTests(SynchronousTestCase):
     """Errors that only a mistake or a lack of memory can cause."""
 
+    @needs_plain_build
     def test_a_read_that_fails(self) -> None:
         """Only its own client gets the error, also if it is read together with others."""
         member = ServingMember(started(ME), started(2))

@@ -9,6 +9,7 @@ from hypothesis import strategies as st
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.support.compiled import needs_plain_build
 from tests.support.memorycluster import MemoryClusterCase
 from twistedkv.client.kv.watcher import Watcher, cancel_error
 from twistedkv.client.transport.channel import Channel
@@ -147,6 +148,7 @@ class WatcherTests(MemoryClusterCase):
         self.cluster.advance(5.0)
         self.assertEqual(self.failureResultOf(reader.done, CompactedError).value.compact_revision, 4)
 
+    @needs_plain_build
     def test_another_cluster(self) -> None:
         """Revisions of a cluster that was restored from a backup have another meaning, so the watch cannot go on."""
         reader = self.watch()

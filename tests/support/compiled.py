@@ -1,0 +1,7 @@
+"""What tests need when they run against the compiled build, with ``make compiled``."""
+
+from unittest import skipIf
+
+from twistedkv.config.version import IS_COMPILED
+
+needs_plain_build = skipIf(IS_COMPILED, "a compiled object cannot get another method, or be initialised again")
