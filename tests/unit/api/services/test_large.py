@@ -27,10 +27,12 @@ def put(key, **fields):
 class LargeCase(SynchronousTestCase):
     """A member that runs one small slice in each turn, and whose keys all have one lease."""
 
+    chunk_keys = 64
+
     def start(self, keys=100, evicted=False):
         self.member = member = ServingMember(max_txn_ops="10000")
         self.addCleanup(member.stop)
-        member.store.index.chunk_keys = 64
+        member.store.index.chunk_keys = self.chunk_keys
         member.answer("LeaseGrant", pb.LeaseGrantRequest(ID=LEASE, TTL=100))
         puts = [put(b"k%04d" % number, value=b"old", lease=LEASE) for number in range(keys)]
         member.answer("Txn", pb.TxnRequest(success=puts))
@@ -62,6 +64,8 @@ class LargeCase(SynchronousTestCase):
 
 
 class WorkTests(LargeCase):
+    chunk_keys = 128  # the last step of a delete executes about 40 lines for each chunk
+
     def most_lines(self, keys, name, request):
         """The most lines of Python that one turn executes for a request."""
         self.start(keys)

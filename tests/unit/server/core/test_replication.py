@@ -148,17 +148,14 @@ class SendingTests(ReplicationCase):
         self.replication.snapshot_sent(2, ok=True)
 
     def test_the_log_is_kept_for_a_receiver_of_a_snapshot(self) -> None:
-        """After a snapshot was delivered, the log keeps the entries after it for 30 seconds; after a failed delivery it
-        does not."""
+        """After a snapshot was delivered, the log keeps the entries after it; after a failed delivery it does not."""
         self.lead()
         compactor = self.member.wal.compactor
         for ok, kept in ((True, True), (False, False)):
             self.replication.send([Message(MessageType.SNAPSHOT, 2, sender=ME, term=self.member.wal.node.term)])
             self.replication.snapshot_sent(2, ok=ok)
             compactor.check(3, self.member.state.applier.describe)
-            self.assertEqual(bool(compactor._holders), kept)
-            self.keep_leading(32)
-            self.assertFalse(compactor._holders)
+            self.assertEqual(bool(compactor._holds), kept)
 
     def test_an_outdated_snapshot_request(self) -> None:
         """A snapshot is no longer wanted after a change of term, a removal of the member, or a stop."""
