@@ -371,7 +371,8 @@ class Config:
     busy_poll_s: float = _limits(
         types.DURATION,
         "While requests follow each other this closely, look for the next one instead of sleeping. That speeds up "
-        "sequential clients, but can keep a core busy. 0 turns it off; at most 1ms is used.",
+        "sequential clients, but can keep a core busy. 0 turns it off, which is better with a CPU quota of less than "
+        "one core. At most 1ms is used.",
         default="250us",
     )
     enable_lease_checkpoint: bool = _limits(
