@@ -260,6 +260,7 @@ class Station:
                 commits_alone=True,
                 forgets_leader=config.replica,
                 busy_rounds=self.busy_rounds,
+                max_deferred_entries=config.snapshot_catchup_entries,
             ),
             SimpleTokens(clock.seconds),
         )

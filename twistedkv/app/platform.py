@@ -189,6 +189,7 @@ class Platform:
             commits_alone=True,
             forgets_leader=config.replica,
             busy_rounds=config.heartbeat_interval_ms // DEFER_MS,  # at a lower rate, deferring would save nothing
+            max_deferred_entries=config.snapshot_catchup_entries,
             max_uncommitted_bytes=_MAX_UNCOMMITTED_BYTES,
             max_inflight_bytes=_MAX_INFLIGHT_BYTES,
         )

@@ -34,6 +34,8 @@ class RaftConfig:
     # With this many batches of proposals, or of reads, in a heartbeat interval, a leader holds back the messages that
     # no client waits for, unlike in etcd. See :mod:`twistedkv.raft.leading.deferral`.
     busy_rounds: int = NO_LIMIT
+    # For one member. The driver must keep this many applied entries in the log, or that member would need a snapshot.
+    max_deferred_entries: int = NO_LIMIT
 
     def __post_init__(self) -> None:
         if self.id == 0:

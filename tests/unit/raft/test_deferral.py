@@ -151,6 +151,17 @@ class WriteTests(SynchronousTestCase):
         self.assertEqual(appends, [(2, 0, node.commit), (3, 3, node.commit)])
         self.assertFalse(node.has_deferred)
 
+    def test_only_so_many_entries_are_held_back(self) -> None:
+        """The log may not keep more."""
+        node = self.busy(max_deferred_entries=2)
+        self.assertEqual([self.write(node) for _ in range(4)], [[(2, 1)], [(2, 1)], [(2, 1), (3, 3)], [(2, 1)]])
+
+    def test_full_message_is_not_held_back(self) -> None:
+        """Waiting would save nothing, and large entries are soon compacted."""
+        node = self.busy(max_size_per_message_bytes=1000)
+        node.propose([bytes(1000)])
+        self.assertEqual(receivers(sent(node)), [2, 3])
+
     def test_members_with_clients_get_everything_at_once(self) -> None:
         """So do members of etcd and of earlier releases, whose answers look the same."""
         self.assertEqual(self.write(self.busy(())), [(2, 1), (3, 1), (2, 0), (3, 0)])

@@ -126,3 +126,20 @@ class BusyLeaderTests(WiredCase):
         self.assertFalse(node.has_ready())
         follower.member.cluster.replication.received(heartbeat)
         self.assertTrue(node.has_ready())
+
+
+class ShortLogTests(WiredCase):
+    def test_spared_follower_needs_no_snapshot(self) -> None:
+        """The leader holds back no more entries than its log keeps for followers."""
+        founders = [founder(each) for each in (1, 2, 3)]
+        for each in founders:
+            station = self.station(each.id, founders, snapshot_catchup_entries="5")
+            station.busy_rounds = 1
+            self.start(station)
+        leading = self.leader()
+        self.run_for(2.0)  # the followers report that they have no clients
+        for count in (4, 20):
+            for _ in range(20):
+                self.done(*(leading.put(b"k") for _ in range(count)))
+        self.assert_equal_states()
+        self.assertEqual(self.wires.snapshots, [])

@@ -146,6 +146,11 @@ class Leader:
             return False  # the quorum needs it
         if self.change_is_pending:
             return False  # a member that is being removed would not learn of that
+        last_sent = progress.next - 1
+        if self._log.last_index - last_sent > self._state.config.max_deferred_entries:
+            return False  # the log could be compacted before they are sent
+        if self._log.bytes_after(last_sent) > self._max_size_bytes:
+            return False  # they fill a message already
         self._deferred.add(member)
         return True
 
