@@ -76,9 +76,10 @@ class CatchUps:
         # In the other states, the member's log may not yet continue the snapshot.
         is_replicating = progress.state is ProgressState.REPLICATE
         keeps_up = is_replicating and self.compactor.always_keeps_after(progress.match)
-        has_advanced = is_replicating and progress.match > catch_up.hold.index
+        reached = min(progress.match, self.node.commit)  # another leader may remove later entries from this log
+        has_advanced = is_replicating and reached > catch_up.hold.index
         if has_advanced:
-            catch_up.hold.index = progress.match
+            catch_up.hold.index = reached
         catch_up.settled_s = catch_up.settled_s + CHECK_S if keeps_up else 0.0
         catch_up.stalled_s = 0.0 if has_advanced or keeps_up else catch_up.stalled_s + CHECK_S
 

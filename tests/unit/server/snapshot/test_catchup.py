@@ -5,7 +5,7 @@ from __future__ import annotations
 from tests.support.station import HeldWorker
 from tests.support.wires import WiredCase
 from twistedkv.server.persistence import walcompaction
-from twistedkv.server.snapshot.catchup import SETTLED_S, STALLED_S
+from twistedkv.server.snapshot.catchup import CHECK_S, SETTLED_S, STALLED_S
 
 CATCH_UP = 5
 
@@ -96,3 +96,33 @@ class CatchUpTests(WiredCase):
         self.until(lambda: self.other.member.is_leader)
         self.run_for(2)
         self.assertFalse(self.keeps_log())
+
+
+class OverwrittenLogTests(WiredCase):
+    def test_acknowledged_entries_that_were_never_committed(self) -> None:
+        """A former leader goes on if its successor replaces entries that only the follower had acknowledged."""
+        self.cluster(5, snapshot_catchup_entries=str(CATCH_UP))
+        first = self.leader()
+        late, *others = self.followers()
+        self.wires.isolate(late.member_id)
+        self.done(*(first.put(b"k") for _ in range(3 * CATCH_UP)))
+        self.done(first.put(b"k"))
+        self.wires.heal()
+        self.until(lambda: self.wires.snapshots)
+        self.run_for(CHECK_S - 0.1)
+
+        for other in others:
+            for cut_off in (first, late):
+                self.wires.cut[frozenset((cut_off.member_id, other.member_id))] = self.clock.seconds()
+        for _ in range(10 * CATCH_UP):
+            first.put(b"lost")
+        self.run_for(0.2)  # the leader notes how far the follower has come
+        successor = others[0]
+        successor.member.wal.node.campaign(transfer=True)
+        self.until(lambda: successor.member.is_leader)
+        self.done(*(successor.put(b"k") for _ in range(CATCH_UP - 2)))
+        first.member.wal.compactor.catch_up_entries = 1  # so that it trims its log after the next batch
+        self.wires.heal()
+        self.run_for(0.5)
+        self.assertEqual(first.failures, [])
+        self.assert_equal_states()
