@@ -273,11 +273,19 @@ class StreamReader:
             return
         self._heard_s = self._dialler.reactor.seconds()
         self._observer.received_bytes(self._remote, len(data))
+        messages: list[Message] = []
+        try:
+            self._decode(self._decoder, data, messages)
+        finally:  # also those before a malformed one
+            if messages:
+                self._receiver.received_all(messages)
+
+    def _decode(self, decoder: Decoder, data: bytes, messages: list[Message]) -> None:
+        """Append the messages that ``data`` completes to ``messages``."""
         own, remote = self._identity.member_id, self._remote
         self._append_bytes += len(data)
         appends = 0
-        messages: list[Message] = []
-        for message in self._decoder.feed(data):
+        for message in decoder.feed(data):
             kind = message.type
             if (message.sender != remote and kind not in _ON_BEHALF) or kind is MessageType.SNAPSHOT:
                 raise InvalidDataError(f"unexpected {kind.name} from {message.sender:x} on the stream of {remote:x}")
@@ -291,8 +299,6 @@ class StreamReader:
             self._observer.appends_received(remote, self._append_bytes, appends)
         if appends or self._kind is not StreamKind.APPENDS:
             self._append_bytes = 0
-        if messages:
-            self._receiver.received_all(messages)
 
     def end(self) -> None:
         """The response has ended, which happens only if the peer refuses the stream."""

@@ -457,6 +457,15 @@ class RawStreamTests(NetworkCase):
         self.assertEqual(self.first.messages, [])
         self.assertGreaterEqual(self.network.observers[1].failed_receives, 4)
 
+    def test_messages_before_garbage_arrive(self) -> None:
+        """It does not matter whether they are read together with it."""
+        valid = Message(HEARTBEAT, 1, 2, 9)
+        socket = self.open(StreamKind.MESSAGES)
+        socket.write(chunk(MessageEncoder().encode(valid) + b"\xff" * 16))
+        self.network.settle()
+        self.assertFalse(socket.connected)
+        self.assertEqual(self.first.messages, [valid])
+
     def test_forwarded_requests_keep_their_sender(self) -> None:
         """Proposals, reads and leader transfers may be forwarded for a third member."""
         socket = self.open(StreamKind.MESSAGES)
