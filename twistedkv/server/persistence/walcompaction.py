@@ -166,7 +166,8 @@ class WALCompactor:
 
     def _end_large_holds(self) -> None:
         for hold in list(self._holds):
-            size_bytes = self.raft_log.bytes_after(hold.index)
+            index = min(hold.index, self.raft_log.last_index)  # a new leader may have shortened the log
+            size_bytes = self.raft_log.bytes_after(index)
             if size_bytes > HELD_BYTES and size_bytes > self.database_bytes():
                 _log.warn(
                     "a member that catches up is {size} MB behind, and will need another snapshot; "

@@ -147,6 +147,14 @@ class WALCompactorTests(SynchronousTestCase):
         self.apply(1)
         self.assertEqual(self.log.last_index - self.log.compacted, CATCH_UP)
 
+    def test_a_hold_beyond_the_log(self) -> None:
+        """A new leader may remove entries that the follower had acknowledged, before the hold is released."""
+        hold = self.compactor.hold()
+        self.apply(30)
+        hold.index = self.log.last_index + 3
+        self.apply(1)
+        self.assertEqual(self.log.last_index - self.log.compacted, CATCH_UP)
+
     def test_a_hold_is_limited(self) -> None:
         """A snapshot whose delivery hangs keeps no more entries than the limit, or than the database has bytes."""
         self.patch(logcompaction, "HELD_BYTES", 10_000)
