@@ -23,7 +23,8 @@ from twistedkv.storage.mvcc.index import Extent, KeyIndex
 DELETED_BYTES = 64 << 20
 DELETED_RUNS = 10_000  # a read examines all that are newer than its revision, in about a millisecond
 
-_SAMPLED_KEYS: Final = 16  # about so many keys of a run are measured, so that a large delete remains a short step
+_MEASURED_KEYS: Final = 2_000  # of a delete; the size of further ones is estimated, so that it remains a short step
+_SAMPLED_KEYS: Final = 16  # of a run, for that estimate
 _FREED_KEYS: Final = 16  # a longer run is freed later
 
 
@@ -66,8 +67,10 @@ class Deletions:
 
     def add(self, revision: int, removed: Iterable[Chunk]) -> None:
         """Remember keys that were removed from the index, and forget the oldest ones above the limits."""
+        count = 0
         for chunk in filter(None, removed):
-            sample = chunk.keys[:: len(chunk) // _SAMPLED_KEYS + 1]
+            count += len(chunk)
+            sample = chunk.keys if count <= _MEASURED_KEYS else chunk.keys[:: len(chunk) // _SAMPLED_KEYS + 1]
             run = _Run(revision, chunk.keys, chunk.numbers, sum(map(len, sample)) * len(chunk) // len(sample))
             self._runs.append(run)
             self.size_bytes += run.size_bytes
@@ -139,6 +142,7 @@ def _existing(
             runs = [run for run in runs if run.overlaps(key, live[-1].keys[-1] + b"\0")]
     else:
         live = index.span(key, range_end)
+    yield  # searching the deletions takes its time even for an empty range, and a transaction may have many
 
     sources: list[Chunk] = []
     total = 0
@@ -151,8 +155,11 @@ def _existing(
         yield
     examined = 0
     for run in runs:
-        sources.append(_created(run.within(key, range_end), revision))
-        total += len(sources[-1])
+        if limit < 0:
+            total += _count_created(run.within(key, range_end), revision)
+        else:
+            sources.append(_created(run.within(key, range_end), revision))
+            total += len(sources[-1])
         examined += len(run.keys)
         if examined >= size.items:
             examined = 0

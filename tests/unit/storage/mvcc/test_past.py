@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from random import Random
+from typing import Any
+from weakref import WeakSet
 
 from hypothesis import given
 from hypothesis import strategies as st
@@ -24,10 +26,11 @@ from twistedkv.pb.rpc_pb2 import (
     TxnRequest,
 )
 from twistedkv.slices import SLICE, SliceSize, at_once
+from twistedkv.state.operations import Transaction
 from twistedkv.storage.backend import Batch, Bucket, RevisionRow, last_of
 from twistedkv.storage.memory import MemoryBackend
 from twistedkv.storage.mvcc import fetching, levels, past
-from twistedkv.storage.mvcc.chunks import KEY_BYTES, REVISION, length
+from twistedkv.storage.mvcc.chunks import KEY_BYTES, REVISION, Chunk, length
 from twistedkv.storage.mvcc.fetching import RowsGoneError
 from twistedkv.storage.mvcc.sizes import bytes_to_read
 
@@ -152,6 +155,27 @@ class CostTests(PastCase):
         self.delete(120, 125)
         self.assertEqual(self.work_of(self.whole(limit=100)), 2 * 2 + 5)
 
+    def test_a_transaction_with_many_empty_ranges(self) -> None:
+        """Each of them searches all deletions, so each is a slice of its own."""
+        self.delete(0, 10)
+        empty = RequestOp(request_range=RangeRequest(key=b"x", range_end=b"y", revision=self.old, count_only=True))
+        done = finished(self.world.executor.read_txn(Transaction.of(TxnRequest(success=[empty] * 20))))
+        self.assertGreaterEqual(len(list(done.body)), 20)
+
+    def test_a_count_keeps_no_deleted_keys(self) -> None:
+        """No memory is reserved for a count, so it must not collect copies of them."""
+        self.start(TINY)
+        self.delete(0, KEYS)
+        copies: WeakSet[Chunk] = WeakSet()
+
+        class Watched(Chunk):
+            def __init__(self, *columns: Any) -> None:
+                super().__init__(*columns)
+                copies.add(self)
+
+        self.patch(past, "Chunk", Watched)
+        self.assertLessEqual(max(len(copies) for _ in self.store.range(self.whole(count_only=True))), 1)
+
     def test_a_single_key(self) -> None:
         """A small value comes in the same query, and a large one only after its memory is reserved."""
         for size_bytes, expected in ((10, [0]), (100_000, [0, 1])):
@@ -208,6 +232,15 @@ class KeepingTests(PastCase):
         self.assertEqual(self.work_of(self.whole(count_only=True)), KEYS)
         self.old = between
         self.assertEqual(self.work_of(self.whole(count_only=True)), 0)
+
+    def test_long_keys_between_short_ones(self) -> None:
+        """They count for the limit, wherever they are."""
+        self.store.index.chunk_keys = 512
+        for number in range(10):
+            self.send(PutRequest(key=b"z%d" % number))
+            self.send(PutRequest(key=b"z%d" % number + bytes(1_000)))
+        self.send(DeleteRangeRequest(key=b"z", range_end=b"\0"))
+        self.assertEqual(self.store.deletions.size_bytes, 20 * (KEY_BYTES + 2) + 10 * 1_000)
 
     def test_a_compaction(self) -> None:
         """It frees the deletions that no readable revision needs, and no others."""
