@@ -30,12 +30,12 @@ class OperationTests(SharedServerCase):
         self.press("Copy to")
         self.dialog(name="copy").get_by_role("checkbox").check()  # the copy cannot have the lease
         self.confirm("Copy 1 key")
-        expect(page.get_by_role("heading", name="copy")).to_be_visible()
+        expect(page.get_by_role("heading", name="copy", exact=True)).to_be_visible()
         self.press("Rename")
         expect(self.dialog(name="taken").get_by_role("group", name="Left out")).to_contain_text("taken")
         expect(self.dialog().get_by_role("button", name="Rename")).to_be_disabled()
         self.confirm("Rename 1 key", name="moved")
-        expect(page.get_by_role("heading", name="moved")).to_be_visible()
+        expect(page.get_by_role("heading", name="moved", exact=True)).to_be_visible()
         self.press("Delete")
         self.confirm("Delete 1 key")
         expect(page.get_by_text("This key does not exist")).to_be_visible()
@@ -49,7 +49,7 @@ class OperationTests(SharedServerCase):
         page = self.page
         self.choose("Rename")
         self.confirm("Rename 120 keys", name="b/c")  # still a level
-        expect(page.get_by_role("heading", name="b/c/")).to_be_visible()
+        expect(page.get_by_role("heading", name="b/c/", exact=True)).to_be_visible()
         self.assertEqual(self.call(RangeRequest(key=b"a/", range_end=b"a0")).count, 0)
         self.assertEqual(self.value_of("b/c/77"), "77")
         self.choose("Delete")

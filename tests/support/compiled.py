@@ -4,4 +4,4 @@ from unittest import skipIf
 
 from twistedkv.config.version import IS_COMPILED
 
-needs_plain_build = skipIf(IS_COMPILED, "a compiled object cannot get another method, or be initialised again")
+needs_plain_build = skipIf(IS_COMPILED, "compiled classes cannot get subclasses, and their objects cannot be changed")

@@ -11,6 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.support.compiled import needs_plain_build
 from tests.support.examples import examples
 from tests.support.kvmodel import Model
 from tests.support.requests import Request, next_page
@@ -162,6 +163,7 @@ class CostTests(PastCase):
         done = finished(self.world.executor.read_txn(Transaction.of(TxnRequest(success=[empty] * 20))))
         self.assertGreaterEqual(len(list(done.body)), 20)
 
+    @needs_plain_build
     def test_a_count_keeps_no_deleted_keys(self) -> None:
         """No memory is reserved for a count, so it must not collect copies of them."""
         self.start(TINY)
