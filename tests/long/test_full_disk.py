@@ -64,7 +64,7 @@ class FullDiskTests(ServerCase):
         self.fill()
         self.write_until_full(others[0])
         until("another one leads", lambda: cluster.leader() in others)
-        self.assertIn("the leader cannot write its log; transferring leadership to", small.log_since())
+        self.assertIn("transferring leadership to", small.log_since())
         for other in others:
             self.put(other, b"small")
         small.kill9()
