@@ -25,7 +25,9 @@ _GENERATORS: Final[Mapping[str, Generator]] = {each.name: each for each in (H2lo
 _LOADS: Final = {
     load.name: load for method in Method for load in (Load(method, 50, 1), Load(method, 10, 20), Load(method, 1, 1))
 }
-_MEMBERS: Final = {"1": 1, "3": 3}
+# Three members and a generator with many clients would mostly measure how four processes share the machine's cores.
+_DEFAULT_LOADS: Final = {1: [*_LOADS.values()], 3: [_LOADS["put-1x1"], _LOADS["range-1x1"]]}
+_MEMBERS: Final = {str(members): members for members in _DEFAULT_LOADS}
 
 
 def measure(rows: Sequence[Row], baseline: Server, candidate: Server, seconds: float, pairs: int) -> list[Pairs]:
@@ -47,7 +49,11 @@ def main(arguments: list[str]) -> int:
     """Run the measurements and print the table; the exit status."""
     parser = argparse.ArgumentParser(prog="python -m bench.headline", description=__doc__)
     _add_list(parser, "--generators", _GENERATORS)
-    _add_list(parser, "--loads", _LOADS)
+    parser.add_argument(
+        "--loads",
+        type=_chooser(_LOADS),
+        help=f"some of {','.join(_LOADS)}; by default all for one member, and those with one client for three",
+    )
     _add_list(parser, "--members", _MEMBERS)
     parser.add_argument("--baseline", choices=SERVERS, default="etcd")
     parser.add_argument("--candidate", choices=SERVERS, default="twistedkv")
@@ -59,7 +65,8 @@ def main(arguments: list[str]) -> int:
         parser.error("--seconds and --pairs must be above 0")
     rows = [
         Row(generator, load, members)
-        for members, generator, load in product(chosen.members, chosen.generators, chosen.loads)
+        for members, generator in product(chosen.members, chosen.generators)
+        for load in chosen.loads or _DEFAULT_LOADS[members]
     ]
     results = measure(rows, SERVERS[chosen.baseline], SERVERS[chosen.candidate], chosen.seconds, chosen.pairs)
     sys.stdout.write(
