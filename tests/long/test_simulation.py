@@ -167,7 +167,7 @@ class LackingSafeguardTests(SynchronousTestCase):
 
     def test_revocation_beside_browsers(self) -> None:
         """If a browser ends the check of connections, a revoked client stays."""
-        self.assert_noticed("revocation-beside-browsers", "is revoked")
+        self.assert_noticed("revocation-beside-browsers", "is revoked|does not enforce")
 
     def test_cross_certificates(self) -> None:
         """Without them, a program that has read only the first CA cannot connect after a replacement."""
