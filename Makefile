@@ -139,6 +139,7 @@ bench: .venv/.dev etcd ## Compare a member with etcd on this machine, also under
 	for feature in encryption shipping; do $(PY) -m bench.headline --baseline=twistedkv --candidate=$$feature \
 		--generators=h2load --loads=put-10x20 --members=1 --seconds=10 --pairs=5 || exit; done
 	$(PY) -m bench
+	$(PY) -m bench --members=3 --rows=put-50x1,range-50x1
 	$(PY) -m bench.polls
 	$(PY) -m bench.storages
 	$(PY) -m bench.kubernetes
