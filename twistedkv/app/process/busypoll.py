@@ -17,6 +17,8 @@ from math import inf
 from time import perf_counter
 from typing import Any, Final
 
+from twisted.logger import Logger
+
 MAX_LIMIT_S: Final = 0.001  # timers can be late by the limit
 # Each wait that polling has saved, or would have saved, earns one point. Each other wait costs PENALTY.
 MIN_POINTS: Final = 4  # for polling
@@ -27,6 +29,8 @@ PAUSE_FACTOR: Final = 50  # it then pauses so many times as long as it was late
 MAX_PAUSE_S: Final = 1.0
 
 Events = list[tuple[int, int]]
+
+_log = Logger()
 
 
 class BusyPoller:
@@ -40,6 +44,7 @@ class BusyPoller:
     def __init__(self, reactor: Any, limit_s: float, now_s: Callable[[], float] = perf_counter) -> None:
         self._reactor = reactor
         self._limit_s = min(limit_s, MAX_LIMIT_S)
+        self._is_lowered = limit_s > MAX_LIMIT_S
         self._now_s = now_s
         self._inner: Any = None  # the reactor's own
         self._points = 0
@@ -47,6 +52,8 @@ class BusyPoller:
 
     def start(self) -> None:
         """Call it on the reactor's thread. Does nothing if the limit is 0, or if the reactor does not use epoll."""
+        if self._is_lowered:
+            _log.warn("--busy-poll is lowered to {limit:g}ms, because it delays timers", limit=MAX_LIMIT_S * 1000)
         if self._limit_s > 0 and isinstance(getattr(self._reactor, "_poller", None), getattr(select, "epoll", ())):
             self._inner, self._reactor._poller = self._reactor._poller, self
 

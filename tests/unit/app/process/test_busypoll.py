@@ -9,6 +9,7 @@ from twisted.internet.epollreactor import EPollReactor
 from twisted.internet.testing import MemoryReactorClock
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.support.logs import logged_warnings
 from twistedkv.app.process.busypoll import MAX_LIMIT_S, MAX_PAUSE_S, MAX_POINTS, MIN_POINTS, BusyPoller
 
 LIMIT_S = 0.00025
@@ -110,6 +111,13 @@ class BusyPollerTests(SynchronousTestCase):
         self.wait(100, LIMIT_S)
         self.wait(1, 0.5)
         self.assertApproximates(self.epoll.polled_s, MAX_LIMIT_S, 2 * POLL_S)
+
+    def test_only_a_lowered_limit_is_reported(self) -> None:
+        warnings = logged_warnings(self)
+        BusyPoller(MemoryReactorClock(), MAX_LIMIT_S).start()
+        self.assertEqual(warnings, [])
+        BusyPoller(MemoryReactorClock(), 1.0).start()
+        self.assertEqual(len(warnings), 1)
 
     def test_real_reactor(self) -> None:
         """The reactor registers and reads its descriptors through the poller, and gets its own one back."""
