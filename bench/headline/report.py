@@ -71,7 +71,7 @@ def chart(results: Sequence[Pairs], baseline: str, candidate: str) -> str:
     ratios = {pairs.title: pairs.ratio(_rate) for pairs in results}
     width, left, top, row = 860, 380, 64, 22
     bottom = top + row * len(ratios)
-    unit = (width - left - 50) / math.ceil(max(ratio.highest for ratio in ratios.values()))
+    unit = (width - left - 16) / math.ceil(max(ratio.highest for ratio in ratios.values()))
     parts = [
         f'<svg xmlns="http://www.w3.org/2000/svg" width="{width}" height="{bottom + 16}" font-family="sans-serif" '
         'font-size="13" fill="#1c2526">',
@@ -86,7 +86,7 @@ def chart(results: Sequence[Pairs], baseline: str, candidate: str) -> str:
             f'<text x="{left - 10}" y="{y + 15}" text-anchor="end">{escape(title)}</text>',
             f'<rect x="{left}" y="{y + 3}" width="{ratio.median * unit:.0f}" height="{row - 6}" fill="{colour}"/>',
             f'<path d="M{lowest:.0f} {y + 7}v8m0 -4H{highest:.0f}m0 -4v8" stroke="#1c2526" fill="none"/>',
-            f'<text x="{max(highest, left + unit) + 6:.0f}" y="{y + 15}">{ratio.median:.2f}</text>',
+            f'<text x="{left + 6}" y="{y + 15}">{ratio.median:.2f}</text>',
         ]
     parts += [
         f'<path d="M{left + unit:.0f} {top - 6}V{bottom + 4}" stroke="#1c2526" stroke-dasharray="4 3"/>',
