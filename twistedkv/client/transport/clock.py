@@ -11,7 +11,7 @@ from collections.abc import Callable
 from functools import cache
 from heapq import heapify, heappop, heappush
 from queue import SimpleQueue
-from threading import Thread
+from threading import Event, Thread
 from typing import TYPE_CHECKING, Any, Final, cast
 
 from twisted.internet.base import DelayedCall, ReactorBase
@@ -112,9 +112,10 @@ class SteadyReactor:
         self._wanted.put(None)
 
     def _keep_checking(self) -> None:
+        never = Event()  # time.sleep() fails under libfaketime
         while True:
             self._wanted.get()
-            time.sleep(_CHECK_S)  # noqa: TID251 - this is the clock that is passed in
+            never.wait(_CHECK_S)
             self._reactor.callFromThread(self._check)
 
     def _check(self) -> None:
