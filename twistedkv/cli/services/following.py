@@ -113,7 +113,7 @@ class Reading:
 
     def __init__(self, channel: Channel) -> None:
         self._channel = channel
-        self._revision = 0
+        self.revision = 0
         self._read: dict[_Keys, dict[bytes, bytes]] = {}
 
     async def read(self, name: bytes, is_prefix: bool) -> dict[bytes, bytes]:
@@ -158,19 +158,19 @@ class Reading:
                 timer.cancel()
 
     async def _fetch(self, keys: _Keys) -> dict[bytes, bytes]:
-        reader = RangeReader(self._channel, keys.name, self._revision, is_prefix=keys.is_prefix)
+        reader = RangeReader(self._channel, keys.name, self.revision, is_prefix=keys.is_prefix)
         try:
             pairs = [pair async for page in reader.pages() for pair in page if pair.key.endswith(keys.ending)]
         except PermissionDeniedError:
             raise _UnreadableError(keys) from None
         found = {pair.key: pair.value for pair in pairs}
-        self._read[keys], self._revision = found, reader.revision
+        self._read[keys], self.revision = found, reader.revision
         return found
 
     async def _watch(self, keys: _Keys, changed: Callable[[], None]) -> None:
         """Returns if the watch cannot go on, for example after a compaction. Reading again shows the reason."""
         start, end = prefix_range(keys.name) if keys.is_prefix else (keys.name, b"")
-        request = WatchCreateRequest(key=start, range_end=end, start_revision=self._revision + 1)
+        request = WatchCreateRequest(key=start, range_end=end, start_revision=self.revision + 1)
         with suppress(KVError), Watcher(self._channel, request, is_quiet=bool(keys.ending)) as watcher:
             async for response in watcher:
                 if any(event.kv.key.endswith(keys.ending) for event in response.events):

@@ -162,7 +162,7 @@ class _Rendering:
             if catalog is None or catalog.has_statuses:
                 pairs = pairs | self._maintenance(folder)
             # Only after the keys were read, because an outage may have begun while we waited for them.
-            spared = {} if catalog is None else self._wait_for(partial(_spared_by, catalog))
+            spared = {} if catalog is None else self._wait_for(partial(_spared_by, catalog, self.reading.revision))
             on_malformed: OnMalformed = log_malformed if catalog is None else _already_named
             self.found[name] = passing(statuses_of({**spared, **entries_in(pairs.items(), on_malformed)}))
         return self.found[name]
@@ -183,8 +183,8 @@ class _Rendering:
         return result
 
 
-async def _spared_by(catalog: Catalog) -> dict[bytes, Instance]:
-    return catalog.spared()
+async def _spared_by(catalog: Catalog, read_at: int) -> dict[bytes, Instance]:
+    return catalog.spared(read_at)
 
 
 def _already_named(key: bytes, error: ValueError) -> None:

@@ -159,9 +159,9 @@ class Catalog(PersistentTask):
             if not group and self._waiting_by_service.get(service) is group:
                 del self._waiting_by_service[service]
 
-    def spared(self) -> dict[bytes, Instance]:
-        """The instances that count even if their keys are missing, because of an outage. For ``tkv render``."""
-        return self._entries.spared()
+    def spared(self, read_at: int) -> dict[bytes, Instance]:
+        """The instances that count even if an outage has left their keys missing at a revision. For ``tkv render``."""
+        return self._entries.spared(read_at)
 
     # --- following the cluster ---------------------------------------------------------------------------------------
 

@@ -24,6 +24,7 @@ class _Known:
     entry: Entry
     value: bytes
     lease: int
+    revision: int
     unaffected_by: Outage | None  # an outage that is no reason to keep this key
 
     @property
@@ -65,7 +66,8 @@ class Entries:
         except ValueError as error:
             log_malformed(key, error)
             return
-        known = self._known[key] = _Known(entry, pair.value, pair.lease, self._unaffected_by(pair, before))
+        unaffected_by = self._unaffected_by(pair, before)
+        known = self._known[key] = _Known(entry, pair.value, pair.lease, pair.mod_revision, unaffected_by)
         self._by_identity.setdefault(known.identity, {})[key] = entry
         self._changed.add(known.identity)
         self._drop_if_withdrawn(known.identity)
@@ -94,8 +96,8 @@ class Entries:
             if outage.grace_ends_s <= self._contact.connected_s:
                 self._remove(key)
 
-    def spared(self) -> dict[bytes, Instance]:
-        """The instances that are kept, or would be if their keys were deleted now."""
+    def spared(self, read_at: int) -> dict[bytes, Instance]:
+        """The instances that are kept, would be if their keys were deleted now, or have returned after ``read_at``."""
         outage = self._contact.outage
         if outage is None and not self._kept:
             return {}
@@ -103,7 +105,11 @@ class Entries:
             key: known.entry
             for key, known in self._known.items()
             if isinstance(known.entry, Instance)
-            and (key in self._kept or (outage is not None and self._deserves_grace(known, outage)))
+            and (
+                key in self._kept
+                or known.revision > read_at
+                or (outage is not None and self._deserves_grace(known, outage))
+            )
         }
 
     def take_changes(self) -> dict[Identity, Status | None]:

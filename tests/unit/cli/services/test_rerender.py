@@ -207,6 +207,27 @@ class RerenderTests(ReaderCase):
         """The same holds if packets are dropped, and for ``services()``."""
         self.check_outage(ALL, lambda: self.cluster.silent.add(1))
 
+    def test_return_during_an_attempt(self) -> None:
+        """An instance stays if it registers again just after an attempt has found its key missing."""
+        self.follow(WEB)
+        self.cluster.stop(1)
+        self.advance(20)
+        self.expire(1)
+        self.cluster.down.clear()
+        self.advance(10)
+        spared_by = rerender._spared_by
+
+        def register_first(*arguments: Any) -> Any:
+            patch.restore()
+            self.register(1)
+            self.cluster.advance(0.05)
+            return spared_by(*arguments)
+
+        patch = self.patch(rerender, "_spared_by", register_first)
+        self.requests.put(None)
+        self.advance(GRACE_S + 5)
+        self.assertEqual(self.written, ["1 2 3"])
+
     def test_reading_before_watch(self) -> None:
         """An attempt that gets its keys after an outage, before the watches have resumed, keeps the instances."""
         self.follow(WEB + '{{ key("k", "") }}')
