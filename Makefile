@@ -50,8 +50,14 @@ check: .venv/.dev .venv/.protoc ## Check style, types and generated files.
 	$(PY) -m tools.compiling check
 	$(PROTOC_PY) tools/protobuf.py --check
 	$(PY) -m tools.configuration | diff -u docs/configuration.md -
+	$(PY) -m tools.reference --check
 	$(PY) -m tools.manpage | diff -u man/twistedkv.1 -
 	$(PY) -m tools.openapi | diff -u twistedkv/api/rest/openapi.json -
+
+docs: .venv/.docs ## Build the manual as a site with search, in build/site. Fails if a link is broken.
+	$(PY) -m tools.site
+	.venv/docs/bin/zensical build --clean --strict
+	@echo "To read it at http://127.0.0.1:8000, run: $(PY) -m http.server --bind 127.0.0.1 --directory build/site"
 
 check-console: tools/console/node_modules ## Check style and types of the console's JavaScript. Needs Node.js and npm.
 	npm --prefix tools/console --silent run check
@@ -68,7 +74,7 @@ test-postgresql: .venv/.dev helm ## Test with PostgreSQL and PgBouncer.
 test-mysql: .venv/.dev ## Test with MariaDB, or with the mysqld that TWISTEDKV_MYSQLD names.
 	$(TRIAL) -j 2 tests.mysql
 
-test-console: .venv/.dev ## Test the console in Chromium.
+test-console: .venv/.dev docs ## Test the console and the site of the manual in Chromium.
 	$(TIER) tests.console
 
 pictures: .venv/.dev ## Renew the pictures of the console in docs/images. Needs Chromium and pngquant.
@@ -141,6 +147,7 @@ bench: .venv/.dev etcd ## Compare a member with etcd on this machine, also under
 	$(PY) -m bench
 	$(PY) -m bench --members=3 --rows=put-50x1,range-50x1
 	$(PY) -m bench.polls
+	$(PY) -m bench.neighbours
 	$(PY) -m bench.storages
 	$(PY) -m bench.kubernetes
 	$(PY) -m bench.instructions --features
@@ -163,17 +170,18 @@ bench-plans: .venv/.dev etcd ## Delete 100,000 keys and bring them back, as the 
 bench-services: .venv/.dev ## Measure DNS, registrations and templates with 10,000 instances of 500 services.
 	$(PY) -m bench.services
 
-generate: .venv/.dev .venv/.protoc ## Regenerate the protobuf modules, docs/configuration.md, the man page and openapi.json.
+generate: .venv/.dev .venv/.protoc ## Regenerate the protobuf modules, docs/configuration.md, docs/reference, the man page and openapi.json.
 	$(PROTOC_PY) tools/protobuf.py
 	$(PY) -m tools.configuration > docs/configuration.md.new
 	mv docs/configuration.md.new docs/configuration.md
+	$(PY) -m tools.reference
 	$(PY) -m tools.manpage > man/twistedkv.1.new
 	mv man/twistedkv.1.new man/twistedkv.1
 	$(PY) -m tools.openapi > twistedkv/api/rest/openapi.json.new
 	mv twistedkv/api/rest/openapi.json.new twistedkv/api/rest/openapi.json
 
 clean: ## Remove .venv and all build products, but not the data of `make serve`.
-	rm -rf .venv build dist _trial_temp* .mypy_cache .ruff_cache .hypothesis .coverage twistd.log tools/console/node_modules
+	rm -rf .venv build dist _trial_temp* .mypy_cache .ruff_cache .hypothesis .cache .coverage twistd.log tools/console/node_modules
 	find twistedkv tests tools bench tap -name __pycache__ -prune -exec rm -rf {} +
 
 # Distributions have older versions of pip, which need twice the CPU time to find the packages.
@@ -194,6 +202,11 @@ clean: ## Remove .venv and all build products, but not the data of `make serve`.
 .venv/.protoc: pyproject.toml | .venv/bin/python
 	@$(PY) -m venv --without-pip .venv/protoc
 	@$(PIP) --python $(PROTOC_PY) install --group protoc
+	@touch $@
+
+.venv/.docs: pyproject.toml | .venv/bin/python
+	@$(PY) -m venv --without-pip .venv/docs
+	@$(PIP) --python .venv/docs/bin/python install --group docs
 	@touch $@
 
 tools/console/node_modules: tools/console/package-lock.json

@@ -1,7 +1,7 @@
 # Alert rules for Prometheus, for clusters of twistedkv, etcd 3.5 to 3.7, or both. Each cluster needs a job of its own,
 # with no other targets. docs/monitoring.md shows how to scrape the members.
 #
-# etcdctl has the same commands as tkv, except `certs`, `doctor`, `member replace` and `top`.
+# etcdctl has the same commands as tkv, except `certs`, `doctor`, `member replace`, `quota` and `top`.
 groups:
   - name: twistedkv
     rules:
@@ -15,6 +15,7 @@ groups:
           or 0 * group by (job, instance) (up) and on (job) present_over_time(instance:twistedkv_standby:last[1d])
 
       - alert: KVNoLeader
+        # Fires when the cluster has had no leader for a minute, so it accepts no writes.
         expr: >-
           group by (job) (up and on (job) instance:twistedkv_standby:last)
           unless on (job) etcd_server_has_leader == 1
@@ -25,9 +26,10 @@ groups:
           summary: Cluster {{ $labels.job }} has no leader and accepts no writes.
           description: >-
             More than half of the members must run and reach each other. Start the stopped ones; `tkv doctor`
-            names them. If too many are lost for good, docs/backup.md#when-the-quorum-is-lost shows how to continue.
+            names them. If too many are lost for good, `tkv help backup quorum` shows how to continue.
 
       - alert: KVMemberDown
+        # Fires when a member has not responded for 3 minutes.
         expr: up == 0 and on (job, instance) instance:twistedkv_standby:last == 0
         for: 3m
         labels:
@@ -40,6 +42,7 @@ groups:
             before another one fails: `tkv member replace --help` explains it.
 
       - alert: KVStandbyDown
+        # Fires when a standby has not responded for 3 minutes.
         expr: up == 0 and on (job, instance) instance:twistedkv_standby:last == 1
         for: 3m
         labels:
@@ -51,6 +54,7 @@ groups:
             of its log says why.
 
       - alert: KVStandbyNotReady
+        # Fires when for 3 minutes, a standby has been unable to reach its database, or has been taking over.
         expr: group without (state) (twistedkv_standby{state!="another process serves this member"})
         for: 3m
         labels:
@@ -62,6 +66,7 @@ groups:
             server, and that the server accepts its role.
 
       - alert: KVMemberBehind
+        # Fires when a member has no leader although other members have one, or it lags 5 minutes behind them.
         expr: >-
           etcd_server_has_leader == 0 and on (job) etcd_server_has_leader == 1
           or etcd_server_proposals_applied_total
@@ -77,6 +82,7 @@ groups:
             status --cluster -w table` shows how it catches up.
 
       - alert: KVLeaderChanges
+        # Fires when the leader has changed 5 times in 15 minutes.
         expr: max by (job) (increase(etcd_server_leader_changes_seen_total[15m])) >= 5
         labels:
           severity: warning
@@ -88,6 +94,7 @@ groups:
             --election-timeout to ten times as much.
 
       - alert: KVDiskSlow
+        # Fires when 1 % of the disk syncs take more than 0.25 s.
         expr: >-
           histogram_quantile(0.99, sum by (job, instance, le) (rate(etcd_disk_wal_fsync_duration_seconds_bucket[5m])))
           > 0.25
@@ -101,6 +108,7 @@ groups:
             the log to a faster disk: stop the member, move the directory, and set --wal-dir.
 
       - alert: KVDatabaseNearQuota
+        # Fires when the database uses more than 80 % of its quota.
         expr: etcd_mvcc_db_total_size_in_bytes / (etcd_server_quota_backend_bytes > 0) > 0.8
         for: 10m
         labels:
@@ -113,7 +121,24 @@ groups:
             defrag --cluster`. To prevent it, set --auto-compaction-retention=1h. If the keys themselves need the space,
             restart each member with a larger --quota-backend-bytes.
 
+      - alert: KVQuotaNearlyFull
+        # Fires when a prefix or a user has used 80 % of a limit for 5 minutes, unless the limit is 0.
+        # One alert for all members, which report the same use of a prefix. A limit of 0 is meant to be reached.
+        expr: max by (job, prefix, user, limit) (twistedkv_quota_use / (twistedkv_quota_limit > 0)) >= 0.8
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            {{ if $labels.prefix }}The prefix {{ $labels.prefix }}{{ else if $labels.user }}The user {{ $labels.user }}
+            {{- else }}A prefix or user{{ end }} of {{ $labels.job }} uses {{ $value | humanizePercentage }} of its limit
+            for {{ $labels.limit }}.
+          description: >-
+            Requests beyond the limit are refused, unless the quota only warns. `tkv quota list` shows all quotas with
+            their use. Reduce the use, or raise the limit with `tkv quota set`.
+
       - alert: KVDatabaseFull
+        # Fires when the database has reached its quota, so the cluster accepts no writes.
         # Only twistedkv counts its alarms correctly: etcd 3.5 has no metric for them, and later versions may count one
         # twice, so that it remains after it was disarmed. Their size shows it, too: a write is refused if the quota would
         # be exceeded with it, and the largest one has 1.5 MiB by default. After that, refused writes do.
@@ -139,6 +164,7 @@ groups:
             --quota-backend-bytes. Then allow writes again with `tkv alarm disarm`.
 
       - alert: KVDataCorrupt
+        # Fires when the members have compared their data, and it differs.
         # Only if the members compare their data, for example with --experimental-compact-hash-check-enabled.
         expr: max by (job, server_id) (etcd_debugging_server_alarms{alarm_type="CORRUPT"}) > 0
         labels:
@@ -146,11 +172,12 @@ groups:
         annotations:
           summary: The data of member {{ $labels.server_id }} of {{ $labels.job }} differs from that of the others.
           description: >-
-            The cluster accepts no writes. `tkv endpoint hashkv --cluster` shows the difference. Stop that
+            The cluster accepts no writes. `tkv endpoint hashkv --cluster` shows which member differs. Stop that
             member, allow writes again with `tkv alarm disarm`, and replace it with an empty one, as
             `tkv member replace --help` explains.
 
       - alert: KVProposalsFail
+        # Fires when writes have been failing for 10 minutes.
         expr: increase(etcd_server_proposals_failed_total[5m]) > 5
         for: 10m
         labels:
@@ -162,6 +189,7 @@ groups:
             which member is slow or unreachable.
 
       - alert: KVRequestsSlow
+        # Fires when 1 % of the reads and writes take more than a second.
         # etcd 3.5 and 3.6 measure requests only with --metrics=extensive.
         expr: >-
           (
@@ -183,6 +211,7 @@ groups:
             overloaded. `tkv top` shows which keys change most often.
 
       - alert: KVMemberStalls
+        # Fires when a member has stalled for more than 0.5 s, 3 times in 10 minutes.
         expr: >-
           increase(twistedkv_reactor_turn_duration_seconds_count[10m])
           - ignoring (le) increase(twistedkv_reactor_turn_duration_seconds_bucket{le="0.5"}[10m]) >= 3
@@ -196,6 +225,7 @@ groups:
             report the line as a bug.
 
       - alert: KVFileDescriptors
+        # Fires when a member uses more than 80 % of its file descriptors.
         expr: process_open_fds / process_max_fds > 0.8 and on (job, instance) etcd_server_has_leader
         for: 5m
         labels:
@@ -207,6 +237,7 @@ groups:
             raise the limit: LimitNOFILE in the systemd unit, or `ulimit -n` before the start.
 
       - alert: KVCertificateExpires
+        # Fires when a certificate expires within 14 days.
         # The second half is for etcd, whose certificates the blackbox exporter has to read; see docs/monitoring.md.
         expr: >-
           twistedkv_certificate_expiration_timestamp_seconds - time() < 14 * 86400
@@ -223,6 +254,7 @@ groups:
             your own CA in the way they were issued; the member loads changed files without a restart.
 
       - alert: KVClocksDiffer
+        # Fires when the clocks of two members differ by more than a second.
         expr: max by (job, instance) (abs(twistedkv_peer_clock_offset_seconds)) > 1
         for: 5m
         labels:
@@ -234,6 +266,7 @@ groups:
             start its time synchronization, for example with `timedatectl set-ntp true`.
 
       - alert: KVStorageFails
+        # Fires when a member's disk is full or does not answer, or its database server accepts no changes.
         expr: twistedkv_storage_accepts_changes == 0
         for: 1m
         labels:
@@ -246,6 +279,7 @@ groups:
             member before that, because it could not start. It continues by itself.
 
       - alert: KVSeveralPrimaries
+        # Fires when several of a member's database servers have been writable for a minute.
         expr: twistedkv_storage_several_primaries == 1
         for: 1m
         labels:
@@ -257,6 +291,7 @@ groups:
             and the one that it uses. Stop the others, or make them read-only. Do not restart the member before that.
 
       - alert: KVMemberStuck
+        # Fires when a member runs, but has been stuck for 30 seconds.
         # A member that installs a large snapshot applies nothing either. KVMemberBehind fires if that does not end.
         expr: >-
           twistedkv_stuck_seconds > 0
@@ -272,6 +307,7 @@ groups:
             does not answer, or its database server. Repair that; the member then catches up by itself.
 
       - alert: KVBackupTooOld
+        # Fires when the newest automatic backup is older than two backup intervals.
         expr: >-
           time() - max by (job) (twistedkv_backup_last_success_timestamp_seconds)
           > 2 * max by (job) (twistedkv_backup_interval_seconds)
@@ -285,6 +321,7 @@ groups:
             is repaired, run `tkv snapshot save FILE`.
 
       - alert: KVChangesNotBackedUp
+        # Fires when changes have been waiting for the backup directory or bucket for five minutes.
         expr: twistedkv_backup_changes_waiting_seconds > 60
         for: 4m
         labels:

@@ -37,8 +37,8 @@ def configuration_page() -> str:
     for section, options in sections():
         lines += [f"## {section}", "", "| option | value | default | meaning |", "| --- | --- | --- | --- |"]
         for option in options:
-            value = option.kind.metavar.replace("|", "\\|").replace("<", "\\<")
-            default = f"`{option.default}`" if option.default else option.default_note.replace("<", "\\<") or "none"
+            value = option.kind.metavar.replace("|", "\\|").replace("<", "&lt;")
+            default = f"`{option.default}`" if option.default else option.default_note.replace("<", "&lt;") or "none"
             meaning = f"{option.help} Also: `{option.alias}`." if option.alias else option.help
             lines.append(f"| `{option.flag}` | {value} | {default} | {meaning} |")
         lines.append("")

@@ -18,6 +18,7 @@ ROOT = Path(__file__).resolve().parents[1]
 PACKAGE = ROOT / "twistedkv" / "pb"
 _POOL_IMPORT = "from google.protobuf import descriptor_pool as _descriptor_pool\n"
 _OUR_IMPORT = "from twistedkv.pb import pool as _descriptor_pool\n"
+_UNCHECKED = "# mypy: ignore-errors\n"  # the stubs leave type arguments out, which would stop the compiled build
 
 
 def generate() -> dict[Path, str]:
@@ -41,7 +42,7 @@ def generate() -> dict[Path, str]:
                     raise RuntimeError(f"{path.name}: protoc's import of descriptor_pool has changed")
                 text = text.replace(_POOL_IMPORT, _OUR_IMPORT)
             else:  # None means "not set", but this protoc forgets it for booleans
-                text = text.replace(": bool = ...", ": _Optional[bool] = ...")
+                text = _UNCHECKED + text.replace(": bool = ...", ": _Optional[bool] = ...")
             made[PACKAGE / path.name] = text
     return made
 

@@ -35,14 +35,18 @@ def member(reactor: object = None, **options: Value | None) -> MemberService:
     """Create a member that starts and stops with the application.
 
     The service's ``when_ready()`` and ``when_failed()`` report its state. It has its own files, ports and threads, and
-    changes nothing else in the process.
+    changes nothing else in the process. It ignores environment variables.
+
+    ``help(embed.member)`` lists the options with their defaults. Where a name in that list ends in ``_s`` or ``_ms``,
+    you can leave that ending out. A number for ``election_timeout`` means milliseconds, and a number for
+    ``auto_compaction_retention`` means hours.
 
     Args:
         reactor: by default, the installed reactor.
-        options: those in docs/configuration.md, with ``_`` instead of ``-``. A list becomes comma-separated values, a
-            dictionary ``name=value`` pairs, and None selects the default. A number has its unit from the command line,
-            such as milliseconds for ``heartbeat_interval``; for other durations it means seconds. Log options have no
-            effect, because the application's observers receive what the member logs.
+        options: those that ``tkv help configuration`` lists, with ``_`` instead of ``-``. A list becomes
+            comma-separated values, a dictionary ``name=value`` pairs, and None selects the default. A number has its
+            unit from the command line, such as milliseconds for ``heartbeat_interval``; for other durations it means
+            seconds. Log options have no effect, because the application's observers receive what the member logs.
 
     Raises:
         ConfigError: an option has an invalid value.

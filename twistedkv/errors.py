@@ -6,12 +6,13 @@ The codes and messages are those of etcd's ``api/v3rpc/rpctypes/error.go``; clie
 
 from __future__ import annotations
 
+import re
 from enum import IntEnum
 from typing import ClassVar, Final
 
 
 class Code(IntEnum):
-    """gRPC status codes. Source: grpc/grpc ``doc/statuscodes.md``."""
+    """The status codes of gRPC, for :attr:`KVError.code`. Source: grpc/grpc ``doc/statuscodes.md``."""
 
     OK = 0
     CANCELLED = 1
@@ -33,7 +34,12 @@ class Code(IntEnum):
 
 
 class KVError(Exception):
-    """An error for the client. ``code`` and ``text`` are sent over the wire."""
+    """The base class of the errors of a request.
+
+    Attributes:
+        code: the kind of error, as a gRPC status code. It is sent over the wire together with ``text``.
+        text: the message, which is also ``str(error)``.
+    """
 
     code: ClassVar[Code] = Code.UNKNOWN
     text: ClassVar[str] = "unknown error"
@@ -146,10 +152,10 @@ class RequestTooLargeError(KVError):
 
 
 class CompactedError(KVError):
-    """The revision is no longer readable.
+    """The revision can no longer be read, because compaction has removed it from the history.
 
-    Args:
-        compact_revision: the first revision that is; 0 if unknown.
+    Attributes:
+        compact_revision: the oldest revision that can be read; 0 if unknown.
     """
 
     code, text = Code.OUT_OF_RANGE, "etcdserver: mvcc: required revision has been compacted"
@@ -170,6 +176,44 @@ class NoSpaceError(KVError):
 class TooManyRequestsError(KVError):
     # The wire code is UNKNOWN, not RESOURCE_EXHAUSTED: etcd maps this one to a client-side error object.
     code, text = Code.UNKNOWN, "etcdserver: too many requests"
+
+
+class QuotaExceededError(KVError):
+    """A prefix or a user already has all that its quota allows. The message names the limit.
+
+    The request was not carried out. It can succeed after something was deleted, or the limit was raised.
+    """
+
+    code, text = Code.RESOURCE_EXHAUSTED, "twistedkv: quota exceeded"
+
+    def __init__(self, reason: str = "") -> None:
+        super().__init__(reason)
+        self.reason = reason
+        if reason:
+            self.text = f"{self.text}: {reason}"  # type: ignore[misc]
+
+
+class RateLimitedError(KVError):
+    """A user makes more requests in a second than its limit allows. The request was not carried out.
+
+    The Python client waits and repeats such a call, also a write. It raises this error when four fifths of its timeout
+    have passed.
+
+    Attributes:
+        reason: names the user and the limit.
+        retry_after_s: the time in which the user earns another request. It ends the message, for clients in any
+            language: "; try again in 0.25 s".
+    """
+
+    code, text = Code.RESOURCE_EXHAUSTED, "twistedkv: rate limit exceeded"
+
+    def __init__(self, reason: str = "", retry_after_s: float = 1.0) -> None:
+        super().__init__(reason, retry_after_s)
+        self.reason = reason
+        self.retry_after_s = retry_after_s
+        if reason:
+            seconds = f"{retry_after_s:f}".rstrip("0").rstrip(".")
+            self.text = f"{self.text}: {reason}; try again in {seconds} s"  # type: ignore[misc]
 
 
 # --- leases ----------------------------------------------------------------------------------------
@@ -402,8 +446,14 @@ class PermissionNotGrantedError(KVError):
 
 # --- for clients -----------------------------------------------------------------------------------
 
+_RATE_LIMITED: Final = re.compile(rf"{RateLimitedError.text}: (.+); try again in ([0-9]{{1,6}}(?:\.[0-9]+)?) s", re.S)
+
 
 def error_of(code: Code, text: str) -> KVError:
     """The error for a status that a client has received: the class with its text, else an :class:`RPCError`."""
+    if text.startswith(f"{QuotaExceededError.text}: "):
+        return QuotaExceededError(text.removeprefix(f"{QuotaExceededError.text}: "))
+    if limited := _RATE_LIMITED.fullmatch(text):
+        return RateLimitedError(limited[1], float(limited[2]))
     known = next((each for each in KVError.__subclasses__() if each.text == text), None)
     return RPCError(code, text) if known is None or known is RPCError else known()

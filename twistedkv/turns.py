@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from time import perf_counter
 from types import GeneratorType
 from typing import Any, Final, TypeVar
@@ -14,17 +13,20 @@ from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.python.failure import Failure
 
 from twistedkv.errors import StoppedError
+from twistedkv.fairness import MEMBER, Client, Crowd, FairQueue
 from twistedkv.slices import SLICE, SliceSize, Steps
 
 T = TypeVar("T")
 
 BUDGET_S: Final = 0.005  # no slice begins after all slices of a turn have taken this long
+SHARED_BUDGET_S: Final = 0.001  # the same while several clients use the member; a request needs several turns
 
 
 @dataclass(slots=True, eq=False)
 class _Work:
     steps: Steps[Any]
     outcome: Deferred[Any]
+    client: Client
     awaited: Deferred[Any] | None = None
     result: Any = None  # of that Deferred; may be a Failure
     is_cancelled: bool = False
@@ -32,7 +34,7 @@ class _Work:
 
 @dataclass(eq=False)
 class Slicer:
-    """Runs slices for a few milliseconds in each turn, and takes turns between all work that is waiting.
+    """Runs slices for a few milliseconds in each turn. Clients take turns, and so does the work of each client.
 
     Twisted's ``Cooperator`` does not begin in the current turn, and does not pass results to or from the generator.
 
@@ -40,6 +42,8 @@ class Slicer:
         size: the size that the work should give its slices.
         budget_s: with 0, each turn has one slice.
         pause_s: between two turns with slices. Simulations set it, so that other things happen in between.
+        crowd: all slicers of a member have the same.
+        shared_budget_s: applies while the member is shared, if it is less than ``budget_s``.
     """
 
     clock: IReactorTime
@@ -47,21 +51,26 @@ class Slicer:
     budget_s: float = BUDGET_S
     pause_s: float = 0.0
     timer: Callable[[], float] = perf_counter
+    crowd: Crowd = field(default_factory=lambda: Crowd(perf_counter))
+    shared_budget_s: float = SHARED_BUDGET_S
 
     def __post_init__(self) -> None:
-        self._queue: deque[_Work] = deque()
+        self._queue: FairQueue[_Work] = FairQueue()
         self._spent_s = 0.0  # in this turn
         self._next_turn: IDelayedCall | None = None  # set from the first slice of a turn on
         self._running = self._stopped = False
 
-    def run(self, steps: Steps[T]) -> Deferred[T]:
+    def run(self, steps: Steps[T], client: Client = MEMBER) -> Deferred[T]:
         """Run ``steps``, beginning now unless this turn's time is used up. So small work ends before this returns.
 
         ``steps`` may yield a Deferred to wait for its result. Cancelling the returned Deferred closes ``steps``, and
         cancels what they wait for.
+
+        Args:
+            client: whose turns the slices take.
         """
         outcome: Deferred[T] = Deferred(lambda _: self._cancel(work))
-        work = _Work(steps if isinstance(steps, GeneratorType) else _as_generator(steps), outcome)
+        work = _Work(steps if isinstance(steps, GeneratorType) else _as_generator(steps), outcome, client)
         self._resume(None, work)
         return outcome
 
@@ -85,7 +94,7 @@ class Slicer:
         if work.is_cancelled:
             return
         work.awaited, work.result = None, result
-        self._queue.append(work)
+        self._queue.append(work.client, work)
         if not self._running:
             self._run()
 
@@ -95,8 +104,9 @@ class Slicer:
 
     def _run(self) -> None:
         self._running = True
+        budget_s = min(self.budget_s, self.shared_budget_s) if self.crowd.is_shared else self.budget_s
         try:
-            while self._queue and (self._stopped or self._next_turn is None or self._spent_s < self.budget_s):
+            while self._queue and (self._stopped or self._next_turn is None or self._spent_s < budget_s):
                 if self._next_turn is None and not self._stopped:
                     self._next_turn = self.clock.callLater(self.pause_s, self._on_turn)
                 began_s = self.timer()

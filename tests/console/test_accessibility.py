@@ -24,6 +24,7 @@ VIEWS: Final = {  # and a text that is there when the view is complete
     "cluster": "Raft index",
     "coordination": "Leases",
     "users": "Roles",
+    "quotas": "tkv quota set",
 }
 
 

@@ -19,7 +19,7 @@ from twisted.trial.unittest import SynchronousTestCase
 import twistedkv
 from tests import ROOT
 from tests.support.documentation import DocumentationCase
-from tests.support.pluginpage import TEST_MODULE, write_files
+from tests.support.pluginpage import copy_plugin
 from tools.lowest import CONSTRAINTS, DECLARED, PROJECT
 
 _PACKAGES = "venv/lib/*/site-packages"
@@ -88,6 +88,7 @@ class InstallTests(InstallCase):
         self.assertIn("--listen-client-urls", options)
         version = self.run_in(str(self.directory / "venv" / "bin" / "twistedkvctl"), "version")
         self.assertIn(f"version: {twistedkv.__version__}\n", version)
+        self.assertIn("tkv cluster", self.run_in(str(self.directory / "venv" / "bin" / "tkv"), "help", "tutorial"))
         self.assertIn(f"twistedkv-{twistedkv.__version__}.dist-info", os.listdir(next(self.directory.glob(_PACKAGES))))
         self.pip("uninstall", "--yes", "twistedkv")
         without = self.run_in(self.python, "-c", _RUN_TWISTD, "--help")
@@ -137,13 +138,14 @@ class InstallPageTests(DocumentationCase):
 
 class PluginTests(InstallCase):
     def test_plugin_of_the_documentation(self) -> None:
-        """The storage plugin in ``docs/plugins.md`` can be installed beside twistedkv, tested, and used."""
+        """A storage plugin in ``contrib/plugins`` can be installed beside twistedkv, tested, and used."""
         project = self.directory / "project"
-        write_files(project)
+        copy_plugin("lmdb", project)
         self.make_environment(sys.executable)
         self.pip("install", built_wheel())
         self.pip("install", str(project))
-        self.assertIn("PASSED", self.run_in(self.python, "-m", "twisted.trial", str(project / f"{TEST_MODULE}.py")))
+        contract = project / "test_twistedkv_lmdb.py"
+        self.assertIn("PASSED", self.run_in(self.python, "-m", "twisted.trial", str(contract)))
         storage = f"lmdb://{self.directory}/lmdb"
         self.run_in(self.python, str(ROOT / "tests" / "support" / "mainjob.py"), storage)
         self.assertTrue((self.directory / "lmdb" / "data.mdb").exists())

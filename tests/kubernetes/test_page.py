@@ -10,6 +10,7 @@ from pathlib import Path
 
 from tests import ROOT
 from tests.kubernetes.programs import program
+from tests.support.documentation import blocks
 from tests.support.servers.case import ServerCase
 from tests.support.servers.cluster import until
 from tests.support.servers.localcluster import six_ports
@@ -17,7 +18,9 @@ from tests.support.servers.postgresql import Server
 from tests.support.servers.processes import HANG_S, free_ports
 
 _PAGE = (ROOT / "docs" / "kubernetes.md").read_text()
-_MEMBER, _API_SERVER, _KUBECTL = re.findall(r"^```sh\n(.*?)\n```$", _PAGE, re.DOTALL | re.MULTILINE)
+_MEMBER, _LOGIN, _API_SERVER, _KUBECTL = (
+    block.code.rstrip() for block in blocks(_PAGE) if block.is_commands and not block.excluded
+)
 _IN_POSTGRESQL, _THREE_MEMBERS = re.findall(r"^\| .* \| `((?:twistedkv|tkv) .*?)` \|", _PAGE, re.MULTILINE)
 (_KUBEADM,) = re.findall(r"^```yaml\n(.*?)^```$", _PAGE, re.DOTALL | re.MULTILINE)
 (_THREE_ENDPOINTS,) = re.findall(r"`(https://[^`]*,[^`]*)`", _PAGE)
@@ -41,27 +44,37 @@ class PageTests(ServerCase):
         self.addCleanup(process.terminate)
 
     def environment(self) -> dict[str, str]:
-        """Our environment, with the programs of the page on the path."""
+        """Our environment, with the programs of the page on the path, and a place for the profile of ``tkv login``."""
         programs = [Path(sys.executable), program("kube-apiserver"), program("kubectl")]
         path = [str(each.parent) for each in programs]
-        return {**os.environ, "PATH": os.pathsep.join([*path, os.environ["PATH"]])}
+        return {
+            **os.environ,
+            "PATH": os.pathsep.join([*path, os.environ["PATH"]]),
+            "XDG_CONFIG_HOME": str(self.directory / "config"),
+        }
+
+    def run_to_end(self, command: str) -> subprocess.CompletedProcess[bytes]:
+        """Run commands until one fails."""
+        return subprocess.run(
+            ["sh", "-ec", command], cwd=self.directory, env=self.environment(), capture_output=True, check=False
+        )
+
+    def invite(self, endpoint: str) -> None:
+        """Get the certificate of the API server from this member."""
+        tkv = f"tkv --endpoints={endpoint}"
+        until("the member serves", lambda: self.run_to_end(f"{tkv} endpoint health").returncode == 0)
+        login = self.run_to_end(_LOGIN.replace("tkv user", f"{tkv} user"))
+        self.assertEqual(login.returncode, 0, login.stderr)
 
     def create_an_object(self, endpoints: str, pki: str) -> None:
         """Run the API server and ``kubectl`` with this store."""
         (port,) = free_ports(1)
         server, client = (
-            command.replace("data/pki", pki).replace("6443", str(port)) for command in (_API_SERVER, _KUBECTL)
+            command.replace("=kv/", f"={pki}/").replace("6443", str(port)) for command in (_API_SERVER, _KUBECTL)
         )
-        until("the store has created its certificates", (self.directory / pki / "client.key").exists)
+        until("the certificates exist", (self.directory / pki / "client.key").exists)
         self.run_in_background(f"{server.replace('https://127.0.0.1:2379', endpoints)} --secure-port={port}")
-
-        def created() -> bool:
-            done = subprocess.run(
-                client, shell=True, cwd=self.directory, env=self.environment(), capture_output=True, check=False
-            )
-            return done.stdout == b"namespace/greetings created\n"
-
-        until("the object is created", created)
+        until("the object is created", lambda: self.run_to_end(client).stdout == b"namespace/greetings created\n")
 
     def run_member(self, command: str) -> None:
         """Start this member, and create an object in it."""
@@ -69,7 +82,8 @@ class PageTests(ServerCase):
         endpoint = f"https://127.0.0.1:{port}"
         urls = f"--listen-client-urls={endpoint} --listen-peer-urls=https://127.0.0.1:{peer_port}"
         self.run_in_background(f"{command} {urls}")
-        self.create_an_object(endpoint, "data/pki")
+        self.invite(endpoint)
+        self.create_an_object(endpoint, "kv")
 
     def test_one_member(self) -> None:
         """A member on SQLite."""

@@ -15,7 +15,7 @@ from tests import ROOT
 from tests.support.clients.programs import TWISTEDKVCTL, run
 from tests.support.clustercase import SHORT_LOG, ClusterCase
 from tests.support.servers.cluster import until
-from tests.support.servers.processes import TwistedkvProcess
+from tests.support.servers.processes import ServerProcess, TwistedkvProcess
 from tests.support.servers.s3 import PLACE, start_s3
 from tests.support.storage.databases import sqlite_at
 from twistedkv.pb import rpc_pb2 as pb
@@ -68,6 +68,14 @@ class DrillTests(ClusterCase):
         end_s = now_s() + seconds
         until("writes are acknowledged", lambda: self.acknowledged_s[-1] > end_s, seconds + 60)
 
+    def kill_leader(self, spared: ServerProcess) -> ServerProcess:
+        """Kill the leader. Changes wait for the bucket in memory, so one member has to outlast the outage."""
+        if self.cluster.leader() is spared:
+            self.cluster.make_leader(next(each for each in self.cluster.members if each is not spared))
+        leader = self.cluster.leader()
+        leader.kill9()
+        return leader
+
     def restore(self, *options: str) -> None:
         ended = run(TWISTEDKVCTL, ("snapshot", "restore", PLACE, *options), os.environ, ROOT)
         self.assertEqual(ended.status, 0, ended.stderr)
@@ -102,9 +110,9 @@ class DrillTests(ClusterCase):
                     server.send_signal(signal_number)
                     self.keep_writing(5)
                     cluster.ctl("compact", str(len(self.acknowledged_s) - 1))
-                    (leader := cluster.leader()).kill9()
+                    killed = self.kill_leader(spared=cluster.members[-1])
                     self.keep_writing(1)
-                    leader.start()
+                    killed.start()
                 self.keep_writing(MAX_LOSS_S + Random().uniform(0, 10))
                 destroyed_s = now_s()
                 cluster.kill_all()

@@ -37,6 +37,13 @@ class Etcd35Tests(BrowserCase):
         expect(page.locator(".service tbody tr")).to_contain_text(["revision 2"])
         expect(page.locator(".lately li")).to_contain_text(["went web b.example:80 revision 4", "came", "came"])
 
+    def test_quotas(self) -> None:
+        """The view says that etcd has no quotas, which is not an error."""
+        self.start_server(kind=self.kind)
+        page = self.open_console(view="quotas")
+        expect(page.locator(".empty-state")).to_contain_text("etcd")
+        expect(page.get_by_role("alert")).to_have_count(0)
+
     def test_keys(self) -> None:
         """Keys are listed with their leases, edited, renamed and found. etcd records no times of revisions or locks."""
         self.start_server(kind=self.kind)

@@ -4,55 +4,59 @@ from __future__ import annotations
 
 import re
 import shlex
-import signal
 import sys
 from itertools import chain
 
 from tests import ROOT
+from tests.support.documentation import Block, DocumentationCase
+from tests.support.servers.cluster import until
 from tests.support.servers.localcluster import TIMEOUT_S, LocalClusterCase
+from tests.support.servers.processes import HANG_S
 from twistedkv.cli.localcluster import PORTS
 
+PAGE = (ROOT / "docs" / "backup.md").read_text()
 COMMANDS = f"""set -e
 tkv() {{ {shlex.quote(sys.executable)} -m twistedkv.cli "$@"; }}
 twistedkv() {{ exec {shlex.quote(sys.executable)} -m twistedkv.app.main "$@"; }}
 """
-READY = "ready to serve client requests"
+
+
+def section(heading: str) -> str:
+    """The text between a heading and the next one."""
+    return re.split(r"(?m)^#+ ", PAGE.split(f"# {heading}\n")[1])[0]
+
+
+class RestoreTests(DocumentationCase):
+    def check_old_client(self, host: str) -> None:
+        """Check that a certificate from before the restore reads the restored key."""
+        files = "--cacert=saved-pki/ca.crt --cert=saved-pki/client.crt --key=saved-pki/client.key"
+        command = f"tkv --endpoints=https://{host}:2379 {files} get greeting"
+        self.run_block(Block("", "console", f"$ {command}\ngreeting\nhello\n"))
+
+    def test_from_a_file(self) -> None:
+        """A member is saved and restored, and the same file becomes a cluster of three. Clients keep their access."""
+        self.run_page(section("Back up and restore one member"))
+        self.check_old_client("127.0.0.1")
+        self.stop_servers()
+        self.run_page(section("Several members from a file"))
+        self.check_old_client("127.0.0.3")
+
+    def test_automatic_backups(self) -> None:
+        """The member writes a backup at once."""
+        self.run_page(section("Automatic backups"))
+        until("a backup is written", lambda: any(self.directory.glob("backups/*.db")), HANG_S)
+        self.run_block(Block("", "sh", "tkv snapshot status backups\n"))
 
 
 class DrillTests(LocalClusterCase):
     def setUp(self) -> None:
         super().setUp()
-        text = (ROOT / "docs" / "backup.md").read_text()
         ports = {str(usual): str(port) for port, usual in enumerate(chain.from_iterable(PORTS), self.first_port)}
-        text = re.sub(rf":({'|'.join(ports)})\b", lambda found: f":{ports[found[1]]}", text)
-        self.page = text
+        self.page = re.sub(rf":({'|'.join(ports)})\b", lambda found: f":{ports[found[1]]}", PAGE)
 
     def blocks(self, heading: str) -> list[str]:
         """The blocks of commands from a heading on."""
         return re.findall(r"^```sh\n(.*?)^```$", self.page.partition(f"# {heading}\n")[2], re.MULTILINE | re.DOTALL)
-
-    def test_several_members_from_a_file(self) -> None:
-        """A server writes backups. The newest one becomes a cluster of three, by the documented commands."""
-        start, save, *_ = self.blocks("Automatic backups")
-        create, restore, check, *_ = self.blocks("Several members from a file")
-        url = "https://127.0.0.1"
-        ports = f"export TWISTEDKV_LISTEN_CLIENT_URLS={url}:{self.first_port}\n"  # the defaults may be in use
-        ports += f"export TWISTEDKV_LISTEN_PEER_URLS={url}:{self.first_port + 1}\n"
-        server = self.spawn("/bin/sh", "-c", COMMANDS + ports + start)
-        server.until("wrote a backup of revision 1 ")
-        endpoint = f"export TWISTEDKVCTL_ENDPOINTS={url}:{self.first_port}\n"
-        self.assertIn("Snapshot saved at backups/twistedkv-", self.shell(COMMANDS + endpoint + save))
-        server.process.send_signal(signal.SIGINT)
-        server.process.wait(TIMEOUT_S)
-
-        self.shell(COMMANDS + create)
-        first = "name=a address=127.0.0.1\n"
-        self.assertTrue(restore.startswith(first))
-        others = [restore.replace(first, f"name={name} address=127.0.0.{n}\n") for name, n in (("b", 2), ("c", 3))]
-        members = [self.spawn("/bin/sh", "-c", COMMANDS + block) for block in (restore, *others)]
-        for member in members:
-            member.until(READY)
-        self.assertEqual(self.shell(COMMANDS + check), "greeting\nhello\n")
 
     def test_lost_quorum(self) -> None:
         """Two of three members are lost, the third one continues alone, and one of the others is replaced, by the

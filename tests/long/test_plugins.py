@@ -1,4 +1,4 @@
-"""The SQL plugins of ``docs/plugins.md`` with each driver: the contract, kills, encryption and ``tkv storage``."""
+"""The SQL plugins of ``contrib/plugins`` with each driver: the contract, kills, encryption and ``tkv storage``."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from random import Random
 
 from tests.support.load.crash import CrashTest
 from tests.support.servers.cluster import until
-from tests.support.servers.plugins import ON_A_SERVER, PluginCase, tinypg_url
+from tests.support.servers.plugins import PluginCase, tinypg_url
 from tests.support.servers.postgresql import Server, connect
 
 ROUNDS = 5
@@ -19,17 +19,17 @@ class FileTests(PluginCase):
 
     def test_member_on_tinysql(self) -> None:
         """A member works with nothing but the portable defaults."""
-        self.install("An SQL database")
+        self.install("tinysql")
         self.assert_member_works("tinysql")
 
     def test_member_on_duckdb(self) -> None:
         """A member works on a database that counts no changed rows and cannot list a table's columns."""
-        self.install("DuckDB")
+        self.install("duckdb")
         self.assert_member_works("duckdb")
 
     def test_contract_on_duckdb(self) -> None:
         """DuckDB passes the contract."""
-        self.install("DuckDB")
+        self.install("duckdb")
         self.assert_passes_contract("test_twistedkv_duckdb")
 
 
@@ -41,7 +41,7 @@ class Psycopg2Tests(PluginCase):
         self.server = Server()
         self.addCleanup(self.server.remove)
         self.url = tinypg_url(self.server, self.driver)
-        self.install(ON_A_SERVER)
+        self.install("tinypg")
 
     def test_member(self) -> None:
         """A member survives kills, and its data can be encrypted, checked and copied."""

@@ -2,11 +2,8 @@
 
 from __future__ import annotations
 
-import gc
 from pathlib import Path
 from typing import Any
-
-from twisted.trial.unittest import SynchronousTestCase
 
 from tests.long import scaled
 from tests.simulation import ordeals, sabotage
@@ -42,6 +39,13 @@ class ManySeedsTests(SeedsCase):
         for ordeal in ordeals.KINDS:
             self.simulate(range(3), ordeal=ordeal, size=3, chaos_s=10.0)
 
+    def test_quotas(self) -> None:
+        """The counts equal a recount after writes, deletes, expiries, restarts, snapshots and restores."""
+        worlds = self.simulate(range(scaled(15)), quotas=True, users=True, backups=True)
+        expected = ("audit", "write refused", "lease refused", "rate refuses", "install", "restore")
+        self.assertEqual([what for what in expected if not any(world.counts[what] for world in worlds)], [])
+        self.assertTrue(any(world.peak_bytes["writes in line"] for world in worlds))
+
     def test_wrong_clocks(self) -> None:
         """Clocks that are wrong most of the time shut nobody out."""
         self.simulate(range(2, 2 + scaled(20)), **WRONG_CLOCKS)
@@ -52,7 +56,7 @@ class ManySeedsTests(SeedsCase):
         self.simulate(range(10), faults=("slow log",), **plan)
 
 
-class DeterminismTests(SynchronousTestCase):
+class DeterminismTests(SeedsCase):
     def test_a_seed_gives_the_same_run(self) -> None:
         """Two runs of one seed have the same trace."""
         lines = []
@@ -66,7 +70,7 @@ class DeterminismTests(SynchronousTestCase):
         self.assertEqual(*lines)
 
 
-class SabotageTests(SynchronousTestCase):
+class SabotageTests(SeedsCase):
     """Members that break a guarantee are detected."""
 
     def caught(self, parts: Parts, **plan: Any) -> str:
@@ -110,8 +114,6 @@ class SabotageTests(SynchronousTestCase):
         plan = {"faults": ("lost database", "kill"), "fault_pause_s": 1.5, "sqlite": True, "size": 3}
         with sabotage.LACKING["check-of-the-moment"]():
             text = self.caught(Parts(), reconfigures=False, **plan)
-        gc.collect()  # the start that the check has interrupted logs its error only now
-        self.flushLoggedErrors()
         self.assertIn("has revision", text.splitlines()[-1])
 
     def test_a_forgotten_vote(self) -> None:
@@ -148,8 +150,33 @@ class SabotageTests(SynchronousTestCase):
             text = self.caught(Parts(), faults=("clock jumps",), fault_pause_s=1.5, size=1, backups=True)
         self.assertIn("could be restored from", text.splitlines()[-1])
 
+    def assert_quotas_notice(self, safeguard: str, symptom: str, **plan: Any) -> None:
+        """Check the failure of a run with tenants, whose members lack a safeguard."""
+        calm = {"faults": ("isolate",), "quality": PERFECT, "size": 3, "snapshot_count": 10, "catch_up_entries": 2}
+        with sabotage.LACKING[safeguard]():
+            text = self.caught(Parts(), quotas=True, clients=1, watchers=0, **calm, **plan)
+        self.assertRegex(text.splitlines()[-1], symptom)
 
-class LackingSafeguardTests(SynchronousTestCase):
+    def test_counts_that_are_wrong(self) -> None:
+        """A member that does not count again after writes or after a snapshot is detected."""
+        self.assert_quotas_notice("recount-of-prefixes", "a recount gives")
+        self.assert_quotas_notice("counts-of-snapshots", "a recount gives|a lease|the lease", users=True)
+        self.assert_quotas_notice("quotas-of-snapshots", "the quotas|beyond a limit|there was room")
+
+    def test_quotas_that_are_exceeded(self) -> None:
+        """So is one that checks no writes, no bursts of writes, or no leases."""
+        self.assert_quotas_notice("check-of-prefixes", "beyond a limit")
+        self.assert_quotas_notice("room-for-writes-in-flight", "beyond a limit")
+        self.assert_quotas_notice("check-of-leases", "beyond a limit", users=True)
+
+    def test_refusals_that_are_wrong(self) -> None:
+        """So is one that refuses what fits, refuses root, or carries out what it has refused."""
+        self.assert_quotas_notice("room-of-replaced-keys", "there was room")
+        self.assert_quotas_notice("exemption-of-root", "must get in", users=True)
+        self.assert_quotas_notice("refusal-before-proposal", "has carried it out")
+
+
+class LackingSafeguardTests(SeedsCase):
     """Without one of the member's safeguards, the simulation fails within 200 seeds. The plans are the usual ones."""
 
     def assert_noticed(self, safeguard: str, symptom: str) -> None:

@@ -1,4 +1,4 @@
-"""The plugin for a server in ``docs/plugins.md``, whose dialect has the portable defaults, with two foreign drivers."""
+"""The plugin for a server in ``contrib/plugins``, whose dialect has the portable defaults, with two foreign drivers."""
 
 from __future__ import annotations
 
@@ -6,9 +6,9 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.pluginpage import files
+from tests.support.pluginpage import source_of
 from tests.support.servers.cluster import until
-from tests.support.servers.plugins import ON_A_SERVER, PluginCase, tinypg_url
+from tests.support.servers.plugins import PluginCase, tinypg_url
 from tests.support.servers.postgresql import Server, connect
 from twistedkv.storage.backend import BackendError, Batch, DatabaseInUseError, DatabaseUnavailableError
 from twistedkv.storage.contract import EVERYTHING, FROM_KEY, put
@@ -23,7 +23,7 @@ class InstalledTests(PluginCase):
         server = Server()
         self.addCleanup(server.remove)
         url = tinypg_url(server, "psycopg2")
-        self.install(ON_A_SERVER)
+        self.install("tinypg")
         self.assert_passes_contract("test_twistedkv_tinypg", TINYPG_URL=url)
         self.assert_survives_kills(url)
 
@@ -42,7 +42,7 @@ class Psycopg2Tests(SynchronousTestCase):
 
     def make_backend(self) -> SQLBackend:
         module: dict[str, Any] = {}
-        exec(files(ON_A_SERVER)["twistedkv_tinypg.py"], module)
+        exec(source_of("tinypg"), module)
         backend: SQLBackend = module["plugin"].make(tinypg_url(self.server, self.driver))
         self.addCleanup(backend.close)
         return backend

@@ -7,16 +7,18 @@ from functools import partial
 from twisted.python.monkey import MonkeyPatcher
 
 from twistedkv.api.rest.watching import polls, streams
+from twistedkv.api.services import reader
 from twistedkv.app.member import ports
 from twistedkv.protocols.http2.limits import Limits
 from twistedkv.protocols.sockets import loopback
 from twistedkv.raft import state as raft
 from twistedkv.server.backup import backlog as shipping_backlog
 from twistedkv.server.backup import shipping
-from twistedkv.server.core import proposals, readmemory
+from twistedkv.server.core import lines, proposals, readmemory
 from twistedkv.server.persistence import database
 from twistedkv.server.tasks import scrub
 from twistedkv.server.watch import backlog as watch_backlog
+from twistedkv.server.watch import hub
 from twistedkv.state.v2 import history
 from twistedkv.storage.mvcc import past
 
@@ -36,6 +38,8 @@ def lowered_limits() -> MonkeyPatcher:
         (readmemory, "CONNECTION_BYTES", 24_000),
         (past, "DELETED_RUNS", 5),
         (watch_backlog, "BACKLOG_BYTES", 4_000),
+        (hub, "MAX_SHARED_WATCHES", 2),
+        (hub, "MAX_SEPARATE_FEEDS", 1),
         # The HTTP API: room for two long polls, and most changes with a large value are encoded in slices.
         (polls, "MAX_POLL_BYTES", 8_000),
         (streams, "_SMALL_BYTES", 200),
@@ -46,6 +50,11 @@ def lowered_limits() -> MonkeyPatcher:
         (database, "BACKLOG_BYTES", 10_000),
         (database, "BACKLOG_ROWS", 60),
         (history, "MAX_HISTORY_BYTES", 8_000),
+        # Clients take turns as soon as two writes are under way.
+        (lines, "SHARED_LOG_BYTES", 8_000),
+        (lines, "SMALL_BYTES", 4_500),
+        (lines, "MAX_HELD_BYTES", 30_000),
+        (reader, "CLIENT_QUERIES", 1),
         # Background work.
         (shipping_backlog, "MAX_BYTES", 60_000),
         (shipping, "PIECE_BYTES", 10_000),

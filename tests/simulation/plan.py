@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from random import Random
 
 from tests.simulation import ordeals
@@ -17,6 +17,7 @@ ALL_FEATURES = {
     "certificates": True,
     "replicas": 1,
     "http": True,
+    "quotas": True,
 }
 WRONG_CLOCKS = {
     "certificates": True,
@@ -60,6 +61,8 @@ class SimulationPlan:
     users: bool
     certificates: bool  # with invitations, revocations and a new CA
     http: bool  # some of the clients use the HTTP API
+    quotas: bool = False  # with tenants; the limits of users only apply together with users
+    hosts: int = 1  # from which root's clients come; without users, each is a client that takes turns
 
     @property
     def features(self) -> list[str]:
@@ -70,7 +73,7 @@ class SimulationPlan:
     def draw(cls, random: Random) -> SimulationPlan:
         """Choose random parameters."""
         bad = random.choice([0.0, 0.3, 1.0])
-        return cls(
+        plan = cls(
             size=random.choice([1, 3, 3, 3, 3, 3, 5, 5]),
             chaos_s=random.uniform(15, 25),
             clients=random.choice([2, 4]),
@@ -108,3 +111,5 @@ class SimulationPlan:
             certificates=random.random() < 0.25,
             http=random.random() < 0.5,
         )
+        later = Random(plan.chaos_s)  # more throws of the same dice would change the runs that tests name
+        return replace(plan, quotas=later.random() < 0.35, hosts=later.choice([1, 4]))

@@ -15,6 +15,11 @@ from twisted.python.monkey import MonkeyPatcher
 from tests.simulation.machines.observed import ObservedLog, ObservedReactions, Parts
 from twistedkv.api.access import AccessControl
 from twistedkv.api.opencalls import OpenCalls
+from twistedkv.api.quotas import growth
+from twistedkv.api.quotas.accounts import Account, limits_from
+from twistedkv.api.quotas.inflight import InFlight
+from twistedkv.api.quotas.prefixes import PrefixLimits
+from twistedkv.api.quotas.users import UserLimits
 from twistedkv.api.rest.leases import Leases
 from twistedkv.api.services.reader import Reader
 from twistedkv.app.healing.examination import Finding, Verdict
@@ -39,6 +44,8 @@ from twistedkv.server.membership.address import PeerAddress
 from twistedkv.server.snapshot import load
 from twistedkv.server.watch.hub import WatchHub
 from twistedkv.state.apply import Loaded
+from twistedkv.state.cluster.quotas import Quotas
+from twistedkv.state.lease import Lessor
 from twistedkv.state.v2.history import V2History
 from twistedkv.storage.backend import BackendError, DamagedError
 from twistedkv.storage.sql.backend import SQLBackend
@@ -104,9 +111,10 @@ class SilentHub(WatchHub):
 
     def restored(self) -> None:
         self.dispatch()
-        self.synced_revision = self.revision
-        self.recent.drop_pending()
-        self.recent.drop_taken(self.revision + 1)
+        for feed in self.subscriptions.feeds:
+            feed.synced_revision = self.revision
+            feed.recent.drop_pending()
+            feed.recent.drop_taken(self.revision + 1)
 
 
 class SilentMember(ObservedReactions):
@@ -170,11 +178,36 @@ async def _renew_unconfirmed(leases: Leases, exchange: Any, key: bytes, lease_id
     """Takes each heartbeat of the key's own lease for a success, even if the leader has not renewed the lease."""
     with suppress(KVError):
         await _renew(leases, exchange, key, lease_id, ttl_s)
-    return leases._is_own(key, lease_id)
+    return leases.is_own(key, lease_id)
 
 
 def _positions_by_time(backups: Any, *_: Any, **__: Any) -> Any:
     return {each: each.taken_s for each in backups}
+
+
+_admit, _count_prefix, _restore_leases = PrefixLimits.admit, PrefixLimits._count, Lessor.restore
+
+
+def _count_once(limits: PrefixLimits, limit: Any) -> Any:
+    """Counts a prefix again only after a quota has changed."""
+    return limit.counted if limit.counted_revision else _count_prefix(limits, limit)
+
+
+def _propose_even_if_refused(
+    limits: PrefixLimits, call: Any, request: Any, waiter: Any, propose: Any, **more: Any
+) -> None:
+    _admit(limits, call, request, waiter, propose, **more)
+    if call.done:
+        propose(waiter)
+
+
+def _restore_without_counts(lessor: Lessor, other: Lessor) -> None:
+    other.owned = lessor.owned
+    _restore_leases(lessor, other)
+
+
+def _limits_even_of_root(limits: UserLimits, user: str) -> Any:
+    return limits_from([each for each in limits.applier.quotas.all() if each.every_user or each.user == user])
 
 
 def _nothing(*_: object) -> None:
@@ -201,5 +234,14 @@ LACKING: dict[str, Callable[[], MonkeyPatcher]] = {
         "retention-by-the-log": [(retention, "positions_of", _positions_by_time)],
         "check-of-the-moment": [(load, "check_store", _nothing), (SQLBackend, "quick_check", _nothing)],
         "confirmed-heartbeat": [(Leases, "renew", _renew_unconfirmed)],
+        "recount-of-prefixes": [(PrefixLimits, "_count", _count_once), (PrefixLimits, "_has_room", lambda *_: True)],
+        "check-of-prefixes": [(PrefixLimits, "_has_room", lambda *_: True)],
+        "room-for-writes-in-flight": [(InFlight, "_count", _nothing)],
+        "room-of-replaced-keys": [(growth, "growth_of_key", lambda _, key, size: growth.Size(len(key) + size, 1))],
+        "refusal-before-proposal": [(PrefixLimits, "admit", _propose_even_if_refused)],
+        "check-of-leases": [(Account, "check_lease", _nothing)],
+        "exemption-of-root": [(UserLimits, "_limits_of", _limits_even_of_root)],
+        "quotas-of-snapshots": [(Quotas, "restore", _nothing)],
+        "counts-of-snapshots": [(Lessor, "restore", _restore_without_counts)],
     }.items()
 }

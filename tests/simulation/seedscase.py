@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import gc
+import sys
 from pathlib import Path
 from typing import Any
 
+from twisted.python.monkey import MonkeyPatcher
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.simulation.world import World, run_seed, scratch
@@ -12,6 +15,13 @@ from tests.simulation.world import World, run_seed, scratch
 
 class SeedsCase(SynchronousTestCase):
     """Simulates clusters, one for each seed."""
+
+    def tearDown(self) -> None:
+        """Collect the worlds that the test has kept. Otherwise their dead members log errors in a later test."""
+        with MonkeyPatcher((sys, "unraisablehook", lambda _: None)):  # coroutines that wait in a `finally`
+            while gc.collect():
+                pass
+        self.flushLoggedErrors()
 
     def simulate(self, seeds: range, **changes: Any) -> list[World]:
         """Run all seeds, and check that enough has happened in these runs. For the changes, see World."""

@@ -4,10 +4,9 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from twisted.trial.unittest import SynchronousTestCase
-
 from tests.simulation.faults import repair_all
 from tests.simulation.machines.network import PERFECT
+from tests.simulation.seedscase import SeedsCase
 from tests.simulation.world import World, scratch
 from twistedkv.server.snapshot import catchup
 
@@ -37,7 +36,7 @@ class SlowCatchUp(World):
         repair_all(self)
 
 
-class CatchUpTests(SynchronousTestCase):
+class CatchUpTests(SeedsCase):
     def snapshots(self) -> int:
         """Run the simulation with all its checks, and return how many snapshots the follower has installed."""
         calm = {"size": 3, "ordeal": "", "quality": PERFECT, "certificates": False, "backups": False, "sqlite": False}

@@ -12,8 +12,6 @@ import sys
 from collections import Counter
 from pathlib import Path
 
-from twisted.trial.unittest import SynchronousTestCase
-
 from tests import ROOT
 from tests.simulation.__main__ import digest
 from tests.simulation.machines.network import PERFECT
@@ -25,41 +23,46 @@ from tests.simulation.world import scratch
 class SimulationTests(SeedsCase):
     def test_guarantees_hold_under_faults(self) -> None:
         """No acknowledged write is lost, no read is outdated, no watch misses an event, and the cluster recovers."""
-        self.simulate(range(5))
+        self.simulate(range(5), quotas=False)
 
     def test_all_features_at_once(self) -> None:
-        """The same is true where the features meet. Nobody reads after a revocation, and restores are exact."""
+        """The same is true where the features meet. Nobody reads after a revocation, and restores and the counts
+        of quotas are exact."""
         worlds = self.simulate(range(1, 3), size=3, **ALL_FEATURES)
         happened = sum((world.counts for world in worlds), Counter())
         happened["guest reads"] += happened["guest reads by HTTP"]
-        self.assertEqual([what for what in ("invite", "guest reads", "shut out", "restore") if not happened[what]], [])
+        expected = ("invite", "guest reads", "shut out", "restore", "audit", "write refused")
+        self.assertEqual([what for what in expected if not happened[what]], [])
 
     def test_http_api(self) -> None:
         """Its locks hold, its long polls and streams miss nothing, and its guests are shut out like others."""
         mild = {"faults": ("isolate",), "fault_pause_s": 4.0, "quality": PERFECT, "ordeal": "", "reconfigures": False}
         busy = {"keys": 5, "clients": 4, "client_pause_s": 0.1}
-        worlds = self.simulate(range(12, 14), size=3, http=True, users=True, certificates=False, **mild, **busy)
+        worlds = self.simulate(
+            range(12, 14), size=3, quotas=False, http=True, users=True, certificates=False, **mild, **busy
+        )
         happened = sum((world.counts for world in worlds), Counter())
         expected = ("next page", "heartbeat", "poll has waited", "stream resumes", "guest reads by HTTP")
         self.assertEqual([what for what in expected if not happened[what]], [])
 
     def test_a_leader_whose_disk_hangs(self) -> None:
         """The other members go on, and expire leases."""
-        (world,) = self.simulate(range(2, 3), size=3, ordeal="log hangs", chaos_s=5.0)  # this seed strikes the leader
+        # This seed strikes the leader.
+        (world,) = self.simulate(range(2, 3), size=3, ordeal="log hangs", chaos_s=5.0, quotas=False)
         self.assertGreater(world.promises.expired, 5)
 
     def test_single_member(self) -> None:
         """The guarantees also hold for a single member, which commits without an answer from others until some join."""
-        self.simulate(range(7, 10), size=1)
+        self.simulate(range(7, 10), size=1, quotas=False)
 
     def test_replicas(self) -> None:
         """They also hold if clients use replicas."""
-        worlds = self.simulate(range(10, 12), replicas=2, reconfigures=False, strict=False)
+        worlds = self.simulate(range(10, 12), replicas=2, reconfigures=False, strict=False, quotas=False)
         names = [each.name for world in worlds for each in world.truth.membership.listed()]
         self.assertTrue(any(name.endswith("@replica") for name in names), names)
 
 
-class DeterminismTests(SynchronousTestCase):
+class DeterminismTests(SeedsCase):
     """A failure can be reproduced with its seed."""
 
     def test_a_seed_gives_the_same_run_elsewhere(self) -> None:

@@ -20,7 +20,7 @@ def with_command_to_run_it(program: re.Match[str]) -> str:
 
 class ReadmeTests(DocumentationCase):
     def test_readme(self) -> None:
-        """``make serve`` starts a member that ``tkv`` and the program can use, and ``tkv cluster`` starts three."""
+        """``make serve`` starts a member that ``tkv`` and the program can use."""
         page = _PROGRAM.sub(with_command_to_run_it, (ROOT / "README.md").read_text())
         # This tier needs only Python. tests/system/docs/test_http_page.py runs the block with curl.
         page = _WITH_CURL.sub("", page)

@@ -19,9 +19,8 @@ _CLUSTER = "kv"
 
 class DashboardCase(ServerCase):
     def check_panels(self, cluster: ClusterOfProcesses, empty: set[str]) -> None:
-        """Start a cluster and send it requests, until all panels have data except those with the titles ``empty``."""
+        """Send requests to a running cluster, until all panels have data except those with the titles ``empty``."""
         require("prometheus", package="prometheus")
-        cluster.start()
         prometheus = PrometheusProcess(
             self.directory / "prometheus", [scrape_config(_CLUSTER, cluster.members, cluster.tls)]
         )

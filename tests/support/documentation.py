@@ -43,9 +43,9 @@ _OTHER_MEMBER: Final = re.compile(r"`(name=\w+ address=[\d.]+)`")
 _STOP: Final = re.compile(r"with\s+Ctrl-C|Ctrl-C\s+stops")
 _COMMAND: Final = re.compile(r"(\S*/)?(tkv|twistedkv\w*|twistd|pip|make) ")
 _SERVES: Final = re.compile(
-    r"ready to serve client requests|ready to receive web requests|^(Press )?Ctrl-C", re.MULTILINE
+    r"ready to serve client requests|ready to receive web requests|serving DNS on|^(Press )?Ctrl-C", re.MULTILINE
 )
-_CHECKOUT: Final = ("Makefile", "contrib", "pyproject.toml", "tap")  # what the commands use
+_CHECKOUT: Final = ("Makefile", "contrib", "docs", "pyproject.toml", "tap")  # what the commands use
 _STATE: Final = ".exported"
 
 

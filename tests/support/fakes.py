@@ -9,13 +9,20 @@ from typing import Any
 from twisted.internet.abstract import FileDescriptor
 from twisted.internet.address import IPv4Address
 from twisted.internet.error import ConnectionAborted, ConnectionDone
-from twisted.internet.interfaces import IProtocol, ITCPTransport
+from twisted.internet.interfaces import IProtocol, IReactorTime, ITCPTransport
 from twisted.internet.protocol import Protocol, connectionDone
 from twisted.internet.testing import MemoryReactorClock
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
 from twistedkv.protocols.rpc import Peer
+from twistedkv.turns import Slicer
+
+
+def slicer_on(clock: IReactorTime) -> Slicer:
+    """A slicer that measures its slices by a test's clock. So a busy machine does not postpone any of them."""
+    return Slicer(clock, timer=clock.seconds)
+
 
 # --- a network in memory -------------------------------------------------------------------------------------------
 

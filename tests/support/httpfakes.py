@@ -13,6 +13,7 @@ from twisted.internet.task import Clock
 from twisted.internet.testing import StringTransport
 from twisted.python.failure import Failure
 
+from tests.support.fakes import slicer_on
 from tests.support.services import QUICK, Threads
 from twistedkv.api.http.endpoints import Endpoints
 from twistedkv.api.http.gateway import Gateway
@@ -235,7 +236,7 @@ class Wire:
         rules: AccessRules | None = None,
         *,
         v2: bool = True,
-        slicer: Callable[[Clock], Slicer] = Slicer,
+        slicer: Callable[[Clock], Slicer] = slicer_on,
     ) -> None:
         self.clock = Clock()
         self.member = ToyMember()

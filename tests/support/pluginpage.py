@@ -1,27 +1,23 @@
-"""The storage plugins that ``docs/plugins.md`` builds."""
+"""The storage plugins in ``contrib/plugins``, which ``docs/plugins.md`` describes."""
 
 from __future__ import annotations
 
-import re
+import shutil
 from pathlib import Path
+from typing import Final
 
 from tests import ROOT
 
-_PAGE = ROOT / "docs" / "plugins.md"
-_FILE = re.compile(r"^`(\w+\.\w+)` [^`]*:\n\n```\w+\n(.*?)^```$", re.DOTALL | re.MULTILINE)
-_FIRST = "An example: LMDB"
-
-MODULE = "twistedkv_lmdb"
-TEST_MODULE = f"test_{MODULE}"
+PLUGINS: Final = ROOT / "contrib" / "plugins"
 
 
-def files(section: str = _FIRST) -> dict[str, str]:
-    """The files that a section of the page shows, by name."""
-    return dict(_FILE.findall(_PAGE.read_text().partition(f"\n## {section}\n")[2].partition("\n## ")[0]))
+def source_of(name: str) -> str:
+    """The text of a plugin's module."""
+    return (PLUGINS / name / f"twistedkv_{name}.py").read_text()
 
 
-def write_files(directory: Path, section: str = _FIRST) -> None:
-    """Do what the page asks for first: save the files in a directory."""
+def copy_plugin(name: str, directory: Path) -> None:
+    """Copy a plugin's package, because building, importing or testing it leaves files beside it."""
     directory.mkdir(parents=True)
-    for name, text in files(section).items():
-        (directory / name).write_text(text)
+    for file in ("pyproject.toml", f"twistedkv_{name}.py", f"test_twistedkv_{name}.py"):
+        shutil.copy(PLUGINS / name / file, directory)

@@ -138,6 +138,7 @@ class RestMember(ServingMember):
             observer=Audit(member.metrics, self.applier, self._audit, wall_s),
             access=self.access,
             passwords=self.passwords,
+            users=self.quotas.users,
             log_failure=lambda error, path: self.logged.append(error),
         )
         self.rest.start()

@@ -17,6 +17,7 @@ from tests.support.membercase import PlayedPeers, started
 from tests.support.station import Station
 from twistedkv.api.access import AccessControl
 from twistedkv.api.interceptor import Interceptor
+from twistedkv.api.quotas.builder import MemberQuotas
 from twistedkv.api.services.builder import OnDenied, all_methods, key_methods, reader_of, response_headers
 from twistedkv.api.services.history import FindAuthors
 from twistedkv.api.services.rangestream import RangeStreamService
@@ -62,7 +63,9 @@ def methods_for_keys(member: Member) -> list[ServerMethod]:
         view_sizes=member.requests.read_memory.views,
         part_bytes=PART_BYTES,
     )
-    return [*key_methods(member, identify, 128), *range_stream.methods()]
+    quotas = MemberQuotas(member)
+    quotas.start()
+    return [*key_methods(member, identify, 128, quotas), *range_stream.methods()]
 
 
 class Threads:
@@ -153,22 +156,27 @@ class ServingMember:
             renew=lambda: None,
             share=lambda: succeed(None),
         )
+        self.quotas = MemberQuotas(member)
         self.table = table = all_methods(
             member,
             access=self.access,
             max_txn_ops=member.config.max_txn_ops,
             on_denied=on_denied,
             passwords=self.passwords,
+            quotas=self.quotas,
             reconfiguration=self.reconfiguration,
             tokens=self.tokens,
             certificates=certificates.methods,
             delete_user=certificates.delete_user,
             find_authors=find_authors,
         )
-        self._interceptor = Interceptor(table, member, self.access, clock.callLater, 1.0, _raise)
+        self._interceptor = Interceptor(
+            table, member, self.access, clock.callLater, 1.0, _raise, self.quotas.users.checks
+        )
+        self.quotas.start()
         self._interceptor.start()
         self.methods = {
-            path.rpartition("/")[2]: method for path, method in table.by_path.items() if not path.startswith("/grpc.")
+            _name_of(path): method for path, method in table.by_path.items() if not path.startswith("/grpc.")
         }
         self.peer_stats = PeerStats(clock.seconds)
         self.v2_stats = V2Stats(member, member.config.name, self.peer_stats)
@@ -181,6 +189,7 @@ class ServingMember:
     def stop(self) -> None:
         """Stop the member and delete its files. Raises the error that has halted the member, if there is one."""
         self._interceptor.stop()
+        self.quotas.stop()
         self.station.wal_worker.release()
         self.station.worker.release()
         stopping = Deferred.fromCoroutine(self.member.stop())
@@ -276,6 +285,11 @@ class ServingMember:
         self.peers.silent = True
         self.peers.receiver.received(raft.Message(kind, self.member_id, sender, self.node.term + 1))
         self.turn()
+
+
+def _name_of(path: str) -> str:
+    """What tests call a method, such as "Put". Certificates has a List, too, so there is "Quotas/List"."""
+    return path.rpartition("." if path.startswith("/twistedkv.Quotas/") else "/")[2]
 
 
 def _raise(error: BaseException, path: str) -> None:

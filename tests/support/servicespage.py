@@ -69,9 +69,9 @@ class ServicesPageCase(DocumentationCase):
         self._spawn(prometheus.script)
         until("DNS has the instances", lambda: self.in_dns() == set(self._scripts))
         _, self._nginx_log = self._spawn(nginx.script)
-        _, render_log = self._spawn(f"until [ -s nginx.pid ]; do sleep 0.1; done\n{render.script}")
-        self._reader_logs = (serve_log, render_log)
         until("nginx answers", lambda: self.get(self.ports[8080], "/") == b"hello\n")
+        _, render_log = self._spawn(render.script)  # only now, because it reloads nginx
+        self._reader_logs = (serve_log, render_log)
         for block in others:
             self.run_block(block)
 

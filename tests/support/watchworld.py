@@ -12,6 +12,7 @@ from twisted.internet.defer import Deferred, fail, succeed
 from twisted.internet.task import Clock
 from twisted.python.failure import Failure
 
+from twistedkv.fairness import Client, Crowd
 from twistedkv.pb.encode import HeaderEncoder
 from twistedkv.pb.kv_pb2 import Event, KeyValue
 from twistedkv.pb.rpc_pb2 import WatchCreateRequest, WatchResponse
@@ -35,7 +36,9 @@ NOPUT, NODELETE = WatchCreateRequest.NOPUT, WatchCreateRequest.NODELETE
 class StreamCall:
     """The client's end of a watch stream."""
 
-    def __init__(self) -> None:
+    def __init__(self, client: Client = "user a") -> None:
+        self.client = client
+        self.denied: set[bytes] = set()  # the keys of the ranges that the client may no longer read
         self.room = True
         self.most_unread = 1 << 30  # the stream is not writable with more
         self.unread: list[bytes] = []
@@ -128,12 +131,14 @@ class WatchWorld:
         self.hold_queries = False
         self.database = DelayedDatabase(self)
         self.turn_s = 2.0**-20 if slice_size else 0.0
-        slicer = Slicer(self.clock, slice_size or SLICE, 0 if slice_size else inf, self.turn_s)
+        slicer = Slicer(
+            self.clock, slice_size or SLICE, 0 if slice_size else inf, self.turn_s, crowd=Crowd(self.clock.seconds)
+        )
         self.failures: list[Failure] = []
         delivery = Delivery(
             ResponseEncoder(HeaderEncoder(7, 9), fragment_bytes), lambda: 3, slicer, self.failures.append
         )
-        changes = RecentChanges(recent, pending_bytes=pending_bytes)
+        changes = partial(RecentChanges, recent, pending_bytes=pending_bytes)
         self.hub = WatchHub(self.store, delivery, self.database, self.clock, Random(1), changes)
 
     def answer_query(self) -> None:
@@ -237,9 +242,9 @@ class WatchWorld:
                 return
         raise AssertionError("rounds without end")
 
-    def open(self) -> tuple[StreamCall, WatchStream]:
-        client = StreamCall()
-        return client, WatchStream(self.hub, client)
+    def open(self, client: Client = "user a") -> tuple[StreamCall, WatchStream]:
+        call = StreamCall(client)
+        return call, WatchStream(self.hub, call, lambda key, _: "denied" if key in call.denied else "")
 
 
 def events_of(responses: Sequence[WatchResponse], watch_id: int = 0) -> list[Event]:

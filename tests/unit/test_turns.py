@@ -50,6 +50,20 @@ class SlicerTests(SynchronousTestCase):
         self.assertEqual([self.successResultOf(each) for each in (large, late)], ["b", "c"])
         self.assertEqual(self.clock.getDelayedCalls(), [])
 
+    def test_much_work_gives_a_client_no_more_turns(self):
+        for _ in range(10):
+            self.slicer.run(self.work("n", 5), "noisy")
+        self.slicer.run(self.work("q", 3), "quiet")
+        self.clock.pump([1, 1])
+        self.assertEqual("".join(self.done), "nnn" + "qnqnqn")
+
+    def test_turns_are_shorter_while_the_member_is_shared(self):
+        self.slicer.shared_budget_s = 1
+        self.slicer.crowd.note("quiet")
+        self.slicer.crowd.note("noisy")
+        self.slicer.run(self.work("n", 5), "noisy")
+        self.assertEqual(self.done, ["n"])
+
     def test_compiled_steps_can_be_cancelled(self):
         """Steps that are no generator of Python's own are closed, too."""
         outcome = self.slicer.run(CompiledSteps(self.work("a", 9)))

@@ -14,6 +14,7 @@ from twistedkv.admin.encryption import check_keys
 from twistedkv.admin.facts import CERTIFICATE_ENDS, ClusterFacts, Finding, Level, MemberFacts, count_votes, names_of
 from twistedkv.admin.links import as_peers_see, check_links
 from twistedkv.admin.probe import STANDBY_WAITS
+from twistedkv.admin.quotas import HIGH, Kind
 from twistedkv.admin.stuck import check_stuck
 from twistedkv.client.transport.endpoints import LOOPBACK_HOSTS
 from twistedkv.config.joining import REPLICA_SUFFIX
@@ -35,6 +36,7 @@ _MIN_LEADER_CHANGES: Final = 3
 _HOUR_S: Final = 3600.0
 _MAX_BACKUP_INTERVALS: Final = 2
 _MAX_CHANGES_WAIT_S: Final = 60
+_MAX_QUOTA_WARNINGS: Final = 10
 
 
 def examine(facts: ClusterFacts) -> list[Finding]:
@@ -71,7 +73,7 @@ def _check_members(facts: ClusterFacts) -> Iterator[Finding]:
         text = f"no quorum: only {up} of {voters} voting members respond, so writes are impossible"
         advice = (
             f"Start members until {quorum} are running. If their data is lost, start a remaining member once with "
-            '--force-new-cluster, or restore a snapshot: see "When the quorum is lost" in docs/backup.md'
+            "--force-new-cluster, or restore a snapshot: see tkv help backup quorum"
         )
         yield Finding(Level.PROBLEM, text, advice)
     elif voters == 1 and STANDBY_WAITS in facts.standbys.values():
@@ -198,9 +200,9 @@ def _check_versions(facts: ClusterFacts) -> Iterator[Finding]:
             advice = f"Do not install it yet. Start all members, and wait for the storage version of {', '.join(newer)}"
         yield Finding(Level.WARNING, f"the cluster is being downgraded to {target}: {listed}", advice)
     elif len(set(releases.values())) > 1:
-        advice = "Install the same release on all of them: see docs/upgrading.md"
+        advice = "Install the same release on all of them: see tkv help upgrading"
         if {"etcd", "twistedkv"} <= {each.partition(" ")[0] for each in releases.values()}:
-            advice = "Finish replacing the members: see docs/from-etcd.md"
+            advice = "Finish replacing the members: see tkv help from-etcd"
         yield Finding(Level.WARNING, f"the members run different releases: {listed}", advice)
     elif releases:
         release = next(iter(releases.values()))
@@ -264,7 +266,36 @@ def _check_space(facts: ClusterFacts) -> Iterator[Finding]:
             text = f"{size_text(wasted)} of the {size_text(status.dbSize)} in the database of {each.name} are unused"
             yield Finding(Level.WARNING, text, "Run defrag on one member at a time")
     if measured and highest < _FULL:
-        yield Finding(Level.OK, f"at most {highest:.0%} of the quota is used{_only_on(measured, facts)}")
+        yield Finding(Level.OK, f"at most {highest:.0%} of the database's quota is used{_only_on(measured, facts)}")
+
+
+def _check_quotas(facts: ClusterFacts) -> Iterator[Finding]:
+    report = facts.quotas
+    if facts.quotas_error:
+        yield Finding(Level.WARNING, f"the quotas of prefixes and users are unknown: {facts.quotas_error}")
+    if not report.has_limits:
+        return
+    for note in report.notes:
+        yield Finding(Level.WARNING, note.removesuffix("."), "See tkv help quotas where limits hold")
+    for name, why in report.unanswered.items():
+        text = f"the use of quotas at {name} is unknown: {why}"
+        yield Finding(Level.WARNING, text, "Run this again, or check that member's log")
+    meters = [(each, meter) for each in report.subjects if each.kind is not Kind.EVERY_USER for meter in each.limited]
+    high = sorted((pair for pair in meters if pair[1].is_high), key=lambda pair: -pair[1].share)
+    for subject, meter in high[:_MAX_QUOTA_WARNINGS]:
+        amounts = f"{meter.amount_text(meter.used)} of {meter.amount_text(meter.limit or 0)}"
+        where = f" at {meter.member}" if meter.member else ""
+        text = f"{subject.text} has used {meter.percent}% of its limit of {meter.label}{where}: {amounts}"
+        remedy = "Delete keys" if subject.kind is Kind.PREFIX else "Check that user's clients"
+        advice = f"{remedy}, or raise the limit with quota set"
+        yield Finding(Level.WARNING, f"{text}; the quota only warns" if meter.only_warns else text, advice)
+    if len(high) > _MAX_QUOTA_WARNINGS:
+        text = f"{HIGH:.0%} or more is also used of {len(high) - _MAX_QUOTA_WARNINGS:,} other limits"
+        yield Finding(Level.WARNING, text, "Run quota list")
+    if meters and not high:
+        # Without the role root, the members show only some quotas.
+        text = f"all prefixes and users that you may see are below {HIGH:.0%} of their limits"
+        yield Finding(Level.OK, text + _only_on([each for each in facts.members if each.name in report.members], facts))
 
 
 def _check_clocks(facts: ClusterFacts) -> Iterator[Finding]:
@@ -360,7 +391,7 @@ def _check_primaries(facts: ClusterFacts) -> Iterator[Finding]:
             text = f"several database servers of {each.name} are writable, so it cannot restart or fail over"
             advice = (
                 f"The log of {each.name} names them, and the one that it uses. Stop the others, or make them "
-                'read-only: see "Several servers in one URL" in docs/database-servers.md'
+                "read-only: see tkv help database-servers several servers"
             )
             yield Finding(Level.PROBLEM, text, advice)
 
@@ -407,6 +438,7 @@ _CHECKS: Final[tuple[Callable[[ClusterFacts], Iterator[Finding]], ...]] = (
     check_stuck,
     _check_primaries,
     _check_space,
+    _check_quotas,
     _check_clocks,
     _check_certificates,
     check_keys,

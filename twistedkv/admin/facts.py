@@ -13,6 +13,7 @@ from typing import Final
 from cryptography import x509
 
 from twistedkv.admin.probe import Metrics, Probe, probe, standby_state
+from twistedkv.admin.quotas import QuotaReport, read_quotas_at
 from twistedkv.admin.servers import ClusterStatus, ask_all, get_cluster_status
 from twistedkv.client import methods
 from twistedkv.client.transport.channel import Channel
@@ -152,6 +153,8 @@ class ClusterFacts:
     has_v2_keys: bool = False
     standbys: Mapping[Endpoint, str] = field(default_factory=dict)  # what each is doing
     unreachable: Mapping[Endpoint, str] = field(default_factory=dict)  # the user's other endpoints that fail, and why
+    quotas: QuotaReport = field(default_factory=QuotaReport)  # empty if the members' program has none
+    quotas_error: str = ""  # why they are unknown
 
 
 def names_of(members: Iterable[MemberFacts]) -> str:
@@ -208,9 +211,26 @@ async def collect_facts(channel: Channel, timeout_s: float | None = None) -> Clu
         if endpoint in channel.endpoints and endpoint not in standbys and error.code in SERVER_FAILED
     }
     certificates = _expiry_times(members, channel.http_context.config)
-    return ClusterFacts(
+    facts = ClusterFacts(
         datetime.now(UTC), members, writes.alarms, certificates, standbys=standbys, unreachable=unreachable
     )
+    return await _with_quotas(channel, facts, timeout_s)
+
+
+async def _with_quotas(channel: Channel, facts: ClusterFacts, timeout_s: float | None) -> ClusterFacts:
+    """Add the quotas. Members that are known to fail are not asked, because each would take a timeout."""
+    if facts.alarms is None:
+        return facts  # no member has a quorum, which is reported
+    working = {
+        each.name: each.endpoints[0]
+        for each in facts.members
+        if each.status is not None and each.status.leader
+        if not (each.is_plain_learner or each.is_stuck or each.write_error)
+    }
+    try:
+        return replace(facts, quotas=await read_quotas_at(channel, working, timeout_s))
+    except KVError as error:
+        return facts if error.code is Code.UNIMPLEMENTED else replace(facts, quotas_error=error.text)
 
 
 async def _inspect(channel: Channel, members: Sequence[MemberFacts]) -> list[MemberFacts]:

@@ -75,7 +75,7 @@ def _users(has_users: bool | None) -> Finding:
     if has_users:
         return Finding(Level.OK, "authentication is enabled")
     text = "authentication is disabled, so every client that can connect can change everything"
-    return Finding(Level.PROBLEM, text, "Run user add root, and auth enable: see docs/security.md")
+    return Finding(Level.PROBLEM, text, "Run user add root, and auth enable: see tkv help security")
 
 
 def _encryption(members: Sequence[MemberFacts]) -> Finding:
@@ -83,7 +83,7 @@ def _encryption(members: Sequence[MemberFacts]) -> Finding:
         is_new = missing == names_of(members)
         key = "Run `openssl rand -base64 32 > FILE` only once" if is_new else "Take the file with the cluster's key"
         advice = f"{key}, copy that same file to all members, and restart them with --encryption-key-file=FILE"
-        return Finding(Level.PROBLEM, f"the data is not encrypted on {missing}", f"{advice}: see docs/encryption.md")
+        return Finding(Level.PROBLEM, f"the data is not encrypted on {missing}", f"{advice}: see tkv help encryption")
     if pending := names_of(each for each in members if each.metrics.get("twistedkv_encryption_pending", 0)):
         text = f"some data does not have the newest key yet on {pending}"
         return Finding(Level.WARNING, text, "Keep the former keys until this warning is gone")
@@ -105,7 +105,9 @@ def _redundancy(facts: ClusterFacts) -> Finding:
         )
     advice = "Run member invite NAME until there are three members"
     if voters == 1:
-        advice += ", or start a second process with --standby (see docs/database-servers.md), and add it to --endpoints"
+        advice += (
+            ", or start a second process with --standby (see tkv help database-servers), and add it to --endpoints"
+        )
     return Finding(Level.PROBLEM, "the loss of one machine stops the cluster", advice)
 
 
@@ -117,14 +119,14 @@ def _peer_hosts(member: MemberFacts) -> set[str]:
 
 def _certificates(members: Sequence[MemberFacts]) -> Finding:
     if plain := names_of(each for each in members if not each.endpoints[0].secure):
-        advice = "Restart each with https:// URLs, for which it makes its own certificates: see docs/certificates.md"
+        advice = "Restart each with https:// URLs, for which it makes its own certificates: see tkv help certificates"
         return Finding(Level.PROBLEM, f"clients connect without TLS to {plain}", advice)
     if keyless := names_of(each for each in members if each.metrics.get(_RENEWAL, None) == 0):
         text = f"the certificates of {keyless} are not renewed, for lack of the CA's key"
         return Finding(Level.PROBLEM, text, "Run certs adopt DIRECTORY, with the directory that has ca.key")
     if foreign := _without(members, _RENEWAL):
         text = f"twistedkv does not renew the certificates of {foreign}"
-        return Finding(Level.WARNING, text, "Make sure that something else does: see docs/certificates.md")
+        return Finding(Level.WARNING, text, "Make sure that something else does: see tkv help certificates")
     return Finding(Level.OK, "the members have the CA's key, to renew their certificates")
 
 

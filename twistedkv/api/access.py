@@ -87,6 +87,9 @@ class AccessControl:
                 self._admit_and_handle(handler, call)
             else:
                 call.caller = caller
+                sender = call.peer.sender
+                if sender.user != caller.user:
+                    sender.identify(caller.user)
                 handler(call)
 
         return checked
@@ -102,6 +105,7 @@ class AccessControl:
     def admit(self, call: Call) -> None:
         """Set the caller of ``call``. Raises a KVError unless it has the user or the role that the method needs."""
         call.caller = self._caller(call)
+        call.peer.sender.identify(call.caller.user)
         self.check_caller(call)
 
     def check_caller(self, call: Call) -> None:

@@ -16,10 +16,12 @@ from twistedkv.api.v2.access import basic_credentials
 from twistedkv.api.v2.interfaces import V2Request
 from twistedkv.errors import Code
 from twistedkv.pb import methods as api
+from twistedkv.pb.quotas_pb2 import SetQuotaRequest
 from twistedkv.pb.rpc_pb2 import DeleteRangeRequest, PutRequest, TxnRequest
 from twistedkv.protocols.http import Answer
 from twistedkv.protocols.rpc import Call, CallObserver, Peer
 from twistedkv.state.apply import Applier
+from twistedkv.state.cluster.quotas import LIMITS
 
 # Methods that change nothing. Their calls are only recorded if the caller has no permission.
 _READING: Final = frozenset(
@@ -28,7 +30,7 @@ _READING: Final = frozenset(
         *(api.RANGE, api.RANGE_STREAM, api.WATCH, api.LEASE_KEEP_ALIVE, api.LEASE_TIME_TO_LIVE, api.LEASE_LEASES),
         *(api.MEMBER_LIST, api.STATUS, api.HASH, api.HASH_KV, api.LEADER, api.OBSERVE),
         *(api.AUTH_STATUS, api.USER_GET, api.USER_LIST, api.ROLE_GET, api.ROLE_LIST, api.LIST_CERTIFICATES),
-        *(api.TIMES, api.AUTHORS, api.INSPECT),
+        *(api.TIMES, api.AUTHORS, api.INSPECT, api.LIST_QUOTAS),
     )
 )
 # Methods that are answered when their log entry has been applied, and before the next one is.
@@ -133,6 +135,8 @@ def _subject(call: Call) -> dict[str, Any]:
         request = call.method.request.FromString(call.message)
     except DecodeError:
         return {}
+    if isinstance(request, SetQuotaRequest):
+        return {"subject": _quota_change(request)}
     keys = [_text(key) for key in _keys(request)]
     if keys:
         return {"keys": keys}
@@ -142,6 +146,13 @@ def _subject(call: Call) -> dict[str, Any]:
         if field.name in _SUBJECTS
     }
     return {"subject": subject} if subject else {}
+
+
+def _quota_change(request: SetQuotaRequest) -> dict[str, Any]:
+    """The subject and the new limits; None for a limit that is lifted."""
+    lifted = dict.fromkeys(name for name in LIMITS if name in request.lifted)
+    fields = request.quota.ListFields()
+    return {field.name: _text(value) if isinstance(value, bytes) else value for field, value in fields} | lifted
 
 
 def _keys(request: Message) -> Iterator[bytes]:

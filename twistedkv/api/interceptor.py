@@ -43,6 +43,7 @@ class Interceptor:
     call_later: Callable[..., IDelayedCall]
     election_timeout_s: float
     log_failure: LogFailure  # logs exceptions that handlers raise when their stream is ended
+    limit_checks: Callable[[], list[Check]] = list  # those that the users' limits need now; see twistedkv.api.quotas
 
     def __post_init__(self) -> None:
         self._streams: WeakSet[Call] = WeakSet()  # those that require a leader; may include finished ones
@@ -57,6 +58,7 @@ class Interceptor:
         self._stop_observing = self.member.reactions.observe_leader(self.update)
         self.access.changes.append(self._auth_changed)
         self.access.applier.auth.on_password_changed.append(self._open_calls.end_logins)
+        self.access.applier.quotas.on_changed.append(self._set_checks)
         self._set_checks()
         self.update()
 
@@ -67,6 +69,7 @@ class Interceptor:
             self._stop_observing = None
             self.access.changes.remove(self._auth_changed)
             self.access.applier.auth.on_password_changed.remove(self._open_calls.end_logins)
+            self.access.applier.quotas.on_changed.remove(self._set_checks)
         self._wait_for_leader(False)
         self.access.stop()
 
@@ -86,6 +89,7 @@ class Interceptor:
         checks: list[Check] = [self._check_learner] if self._is_learner else []
         if self.access.enabled:
             checks.append(self.access.check)
+        checks += self.limit_checks()
         checks.append(self._open_calls.track)  # always, because authentication may be enabled during a call
         self.table.set_checks(checks)
 

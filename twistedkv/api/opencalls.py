@@ -40,6 +40,7 @@ _REPEATABLE_CHANGES: Final = (
     methods.MOVE_LEADER.path,
     methods.DOWNGRADE.path,
     methods.ADOPT.path,
+    methods.SET_QUOTA.path,
 )
 
 

@@ -193,7 +193,11 @@ class LazyGroup(Group):
 
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         self.format_commands(ctx, formatter)  # first, because users look for a command
-        click.Command.format_options(self, ctx, formatter)
+        own = [each for each in self.get_params(ctx) if each not in GLOBAL_OPTIONS]
+        with formatter.section("Options"):
+            formatter.write_dl([record for each in own if (record := each.get_help_record(ctx))])
+            for line in _synopsis_of_global_options(ctx, formatter.width - formatter.current_indent):
+                formatter.write(f"{' ' * formatter.current_indent}{line}\n")
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         sections: dict[str, list[tuple[str, str]]] = {}
@@ -202,6 +206,33 @@ class LazyGroup(Group):
         for title, rows in sections.items():
             with formatter.section(title):
                 formatter.write_dl(rows)
+
+
+def _synopsis_of_global_options(ctx: click.Context, width: int) -> list[str]:
+    """Their names and defaults, for readers and programs that search the help. ``tkv options`` explains them."""
+    with_values, flags, with_defaults = [], [], []
+    for option in GLOBAL_OPTIONS:
+        usage, text = option.get_help_record(ctx) or ("", "")
+        usage = usage.replace(", ", " / ")
+        _, _, default = text.partition("[default: ")
+        if default:
+            with_defaults.append(f"{usage}  [default: {default}")
+        elif option.is_flag:
+            flags.append(usage)
+        else:
+            with_values.append(usage)
+    return [*_filled(with_values, width), *_filled(flags, width), *with_defaults]
+
+
+def _filled(items: Sequence[str], width: int) -> list[str]:
+    """Lines with as many whole items as fit, separated by commas."""
+    lines: list[str] = []
+    for item in items:
+        if lines and len(f"{lines[-1]}, {item}") <= width:
+            lines[-1] += f", {item}"
+        else:
+            lines.append(item)
+    return lines
 
 
 def complete_variable(name: str) -> str:

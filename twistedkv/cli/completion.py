@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import os
 import re
-from typing import TYPE_CHECKING, Final
+from collections.abc import Callable, Coroutine
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 from click.shell_completion import CompletionItem, get_completion_class
@@ -63,9 +64,15 @@ def completion(shell: str) -> None:
 
 
 def complete_key(context: click.Context, parameter: click.Parameter, incomplete: str) -> list[CompletionItem]:
-    """Complete a key up to the next slash. Errors are ignored, because messages would garble the prompt."""
+    """Complete a key up to the next slash."""
     if context.params.get("arguments"):
         return []  # a value, or the end of a range
+    found = quietly(context, lambda channel: _next_level(channel, os.fsencode(incomplete)))
+    return [CompletionItem(os.fsdecode(key)) for key in found]
+
+
+def quietly(context: click.Context, find: Callable[[Channel], Coroutine[Any, Any, list[bytes]]]) -> list[bytes]:
+    """Ask the cluster for candidates. Errors are ignored, because messages would garble the prompt."""
     from twistedkv.cli.session import run_connected
     from twistedkv.errors import KVError
 
@@ -75,10 +82,9 @@ def complete_key(context: click.Context, parameter: click.Parameter, incomplete:
             return []  # so would a password prompt
         try:
             chosen.command_timeout = _TIMEOUT_S
-            found = run_connected(lambda channel: _next_level(channel, os.fsencode(incomplete)))
+            return run_connected(find)
         except (KVError, CommandError):
             return []
-    return [CompletionItem(os.fsdecode(key)) for key in found]
 
 
 async def _next_level(channel: Channel, start: bytes) -> list[bytes]:

@@ -16,6 +16,8 @@ from twistedkv.errors import (
     NoSpaceError,
     NotServingError,
     PermissionDeniedError,
+    QuotaExceededError,
+    RateLimitedError,
     RequestTimeoutError,
     TooManyLearnersError,
     UserEmptyError,
@@ -80,6 +82,14 @@ def file_error(error: OSError) -> str:
 def hint(text: str, settings: Settings) -> str:
     """What the user can do about an error whose text is or contains a known one, or ""."""
     name, colon, _ = settings.user.partition(":")
+    if QuotaExceededError.text in text:
+        return "`tkv quota list` shows the use of each limit; an administrator can raise it with `tkv quota set`"
+    if RateLimitedError.text in text:
+        return "`tkv quota list` shows your limits; with a longer --command-timeout, tkv waits longer for its turn"
+    if "which have no quotas" in text:
+        return (
+            "upgrade the members: see `tkv help upgrading`, or `tkv help from-etcd`; `tkv doctor` shows their releases"
+        )
     if UserEmptyError.text in text and not name:
         return "authentication is enabled; add --user NAME, or save a connection with `tkv login URL`"
     if AuthFailedError.text in text and not (colon or settings.password):
@@ -88,7 +98,7 @@ def hint(text: str, settings: Settings) -> str:
         if not name:  # the user is that of the certificate
             return "`tkv whoami` shows your user and roles; --user NAME selects another user"
         keys = f"`tkv user get {name} --detail` lists the keys that {name} may read and write"
-        return f"{keys}; managing users, members and backups requires the role root"
+        return f"{keys}; managing users, quotas, members and backups requires the role root"
     if NoSpaceError.text in text:
         return "`tkv doctor` explains how to free space in the database"
     if TooManyLearnersError.text in text:

@@ -25,17 +25,41 @@ def version() -> None:
     click.echo(f"API version: {API_VERSION}")
 
 
-@click.command("help", cls=Command, example="help snapshot save")
-@click.argument("names", nargs=-1, metavar="[COMMAND]...")
+@click.command("help", cls=Command)
+@click.argument("names", nargs=-1, metavar="[COMMAND|PAGE] [WORD]...")
 def show_help(names: tuple[str, ...]) -> None:
-    """Show the help of a command, as `COMMAND --help` does."""
+    """Show the help of a command, or a page of the manual.
+
+    WORDs name a subcommand, or select the section that has them in its title. Without arguments, list all commands and
+    pages.
+
+    \b
+    Examples:
+      tkv help snapshot save
+      tkv help tutorial
+      tkv help backup quorum
+    """
+    from twistedkv.cli.manual import pages
+
+    if names and (name := pages.page_name(names[0])):
+        section, *others = pages.find_sections(name, names[1:])
+        pages.print_section(section)
+        if others:
+            click.echo(f"Other sections with these words: {'; '.join(each.title for each in others)}", err=True)
+        return
     context = click.get_current_context().find_root()
     for typed in names:
         if isinstance(context.command, click.Group):
             name, command, _ = context.command.resolve_command(context, [typed])
             if command is not None:  # otherwise resolve_command has raised an error
                 context = click.Context(command, info_name=name, parent=context)
-    click.echo(context.get_help())
+    if names:
+        click.echo(context.get_help())
+        return
+    formatter = context.make_formatter()
+    with formatter.section("Pages of the manual"):
+        formatter.write_dl([(each, pages.sections(each)[0].title) for each in pages.pages()])
+    pages.print_or_page(f"{context.get_help()}\n\n{formatter.getvalue()}\nRead one with `tkv help PAGE [WORD]...`.\n")
 
 
 @click.command(cls=Command)

@@ -58,7 +58,9 @@ COMMANDS: Final = {
     "downgrade": LazyCommand("admin.maintenance:downgrade", "Prepare the cluster for a downgrade.", _CLUSTER),
     "make-mirror": LazyCommand("keyspace.mirror:make_mirror", "Mirror keys to another cluster.", _CLUSTER),
     "doctor": LazyCommand("diagnosis.doctor:doctor", "Check the cluster for problems and suggest fixes.", _DIAGNOSTICS),
-    "top": LazyCommand("diagnosis.top:top", "Show the most frequently changed keys.", _DIAGNOSTICS),
+    "top": LazyCommand(
+        "diagnosis.top:top", "Show the most frequently changed keys, or the busiest users.", _DIAGNOSTICS
+    ),
     "bench": LazyCommand("diagnosis.bench:bench", "Measure throughput and latency.", _DIAGNOSTICS),
     "check": LazyCommand(
         "diagnosis.bench:check", "Run a write load and report whether the cluster keeps up.", _DIAGNOSTICS
@@ -66,6 +68,7 @@ COMMANDS: Final = {
     "auth": LazyCommand("admin.users:auth", "Enable or disable authentication.", _USERS),
     "user": LazyCommand("admin.users:user", "Manage users and their roles.", _USERS),
     "role": LazyCommand("admin.users:role", "Manage roles and their permissions.", _USERS),
+    "quota": LazyCommand("quotas.commands:quota", "Limit the size of prefixes and the requests of users.", _USERS),
     "whoami": LazyCommand("admin.whoami:whoami", "Show your user, roles, certificate and server.", _USERS),
     "lock": LazyCommand(
         "admin.coordination:lock", "Acquire a lock, optionally while running a command.", _COORDINATION
@@ -90,7 +93,7 @@ COMMANDS: Final = {
     "certs": LazyCommand("admin.certs:certs", "List, renew and revoke certificates, or create them by hand.", _SETUP),
     "cluster": LazyCommand("local:cluster", "Run a three-member test cluster on this machine.", _SETUP),
     "completion": LazyCommand("completion:completion", "Print a shell completion script.", _SETUP),
-    "help": LazyCommand("local:show_help", "Show the help of a command.", _SETUP),
+    "help": LazyCommand("local:show_help", "Show the help of a command, or a page of the manual.", _SETUP),
     "manual": LazyCommand("local:manual", "Write man pages for all commands.", _SETUP),
     "options": LazyCommand("local:options", "List the global options.", _SETUP),
     "version": LazyCommand("local:version", "Show the client and API versions.", _SETUP),
@@ -112,6 +115,9 @@ _FOREIGN_WORDS: Final = {
     "import": ("load",),
     "snapshot save": ("backup", "save", "bgsave"),
     "snapshot restore": ("restore",),
+    "quota set": ("setquota", "limit"),
+    "quota list": ("listquota", "quotas", "limits"),
+    "quota remove": ("delquota",),
     "member list": ("members",),
     "endpoint health": ("ping", "health", "cluster-health"),
     "endpoint status": ("info", "status"),
@@ -140,6 +146,8 @@ main = LazyGroup(
     params=[*GLOBAL_OPTIONS, _VERSION_OPTION],
     context_settings={"help_option_names": ["-h", "--help"]},
     help="Command-line client for twistedkv and other servers with etcd's API.",
+    epilog="`tkv COMMAND --help` explains a command, `tkv options` explains the options above, and "
+    "`tkv help` lists the pages of the manual. If you are new here, run `tkv help tutorial`.",
 )
 
 

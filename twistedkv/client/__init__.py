@@ -51,6 +51,8 @@ if _typing.TYPE_CHECKING:  # "as" tells type checkers that a name is public
     from twistedkv.errors import Code as Code
     from twistedkv.errors import CompactedError as CompactedError
     from twistedkv.errors import KVError as KVError
+    from twistedkv.errors import QuotaExceededError as QuotaExceededError
+    from twistedkv.errors import RateLimitedError as RateLimitedError
     from twistedkv.pb.kv_pb2 import KeyValue as KeyValue
     from twistedkv.pb.rpc_pb2 import Compare as Compare
     from twistedkv.pb.rpc_pb2 import RequestOp as RequestOp
@@ -89,7 +91,7 @@ _MODULES = {
     "client.kv.values": ["ContentionError"],
     "client.transport.endpoints": ["ConnectError"],
     "client.transport.http": ["http_agent"],
-    "errors": ["Code", "CompactedError", "KVError"],
+    "errors": ["Code", "CompactedError", "KVError", "QuotaExceededError", "RateLimitedError"],
     "pb.kv_pb2": ["KeyValue"],
     "pb.rpc_pb2": ["Compare", "RequestOp"],
 }

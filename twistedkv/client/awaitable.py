@@ -22,9 +22,10 @@ HOME_LOOPS: Final[WeakSet[asyncio.AbstractEventLoop]] = WeakSet()
 
 
 class AwaitableDeferred(Deferred[T], Coroutine[Any, Any, T]):
-    """A Deferred that asyncio tasks can await too, if its reactor runs on their loop.
+    """The result of an ``async`` method: a Twisted Deferred that asyncio tasks can await too.
 
-    It also has the methods of a coroutine, which ``asyncio.create_task`` and ``TaskGroup`` require.
+    It also has the methods of a coroutine, so ``asyncio.gather``, ``wait_for``, ``create_task`` and ``TaskGroup``
+    accept it. To await it in asyncio, its reactor must run on the task's loop, which the client arranges by default.
 
     Attributes:
         call: the method that has returned it, for errors.
@@ -118,7 +119,7 @@ def waits_when_cancelled(method: Callable[P, Coroutine[Any, Any, T]]) -> Callabl
 
 
 class Iteration(Generic[T]):
-    """Iterates over an asynchronous generator, with an :class:`AwaitableDeferred` for each step.
+    """An iterator for ``async for``, in asyncio or Twisted. Each step is an :class:`AwaitableDeferred`.
 
     Args:
         take_back: see :class:`AwaitableDeferred`.

@@ -50,11 +50,11 @@ T = TypeVar("T")
 
 
 class Pairs(list[KeyValue]):
-    """Keys with their values, in the order of the keys.
+    """A list of keys with their values, sorted by key.
 
     Attributes:
-        revision: of the cluster when they were read; a watch from ``revision + 1`` misses nothing.
-        more: whether a limit has left out keys.
+        revision: the cluster's revision when the keys were read. A watch from ``revision + 1`` misses no later change.
+        more: whether ``limit`` has left out keys.
     """
 
     def __init__(self, response: RangeResponse) -> None:
@@ -70,22 +70,42 @@ class Pairs(list[KeyValue]):
 class Client:
     """A connection to a cluster of twistedkv or etcd: ``async with Client("https://10.0.0.1:2379") as kv``.
 
-    Keys and values are bytes; strings are encoded as UTF-8. Every method that talks to a server returns a Deferred that
-    asyncio can await as well, starts at once, and fails with a :class:`~twistedkv.errors.KVError`. A read is repeated
-    on another server if one fails. A write is not, if it may have been carried out already. Durations are seconds or a
-    ``timedelta``.
+    Keys and values are bytes; strings are encoded as UTF-8. Durations are seconds or a ``timedelta``; a TTL is rounded
+    up to whole seconds. In a program without an event loop, use :class:`BlockingClient`.
+
+    Every ``async`` method starts its request at once, even if nothing awaits the result, so concurrent writes can be
+    applied in any order. The method returns an :class:`AwaitableDeferred`, and fails with a :class:`KVError`. If a
+    server fails, a read is repeated on the next server. A write is not repeated if it may have been applied already.
+
+    If a call times out and the server has sent nothing else for 1.5 seconds, the client gives up that connection, and
+    its watches and leases resume on a new one. The client opens connections in each event loop that uses it, and closes
+    them when ``asyncio.run`` returns.
+
+    Without ``endpoints``, the client finds its servers and credentials as ``tkv`` does. It reads the variables
+    ``TWISTEDKVCTL_ENDPOINTS``, ``_CACERT``, ``_CERT``, ``_KEY``, ``_USER``, ``_PASSWORD``, ``_AUTH_JWT_TOKEN``,
+    ``_INSECURE_TRANSPORT``, ``_INSECURE_SKIP_TLS_VERIFY`` and ``_PROFILE``, or the same with ``ETCDCTL``. Arguments
+    override them. It uses the profile that ``_PROFILE`` names, or else the one that ``tkv login`` has selected, unless
+    servers or certificates are specified. The default server is ``127.0.0.1:2379``. The client never prompts for a
+    password, and does not support ``_DISCOVERY_SRV``.
 
     Args:
-        endpoints: URLs of the cluster's servers, also as a list or with commas; the next one is used when one fails.
-            Without any, the client finds its servers as ``tkv`` does: by variables, the profile, or on this machine.
-        ca_file: certificates of authorities to trust, instead of the system's.
-        cert_file, key_file: the client's certificate.
-        user, password: for a cluster with authentication.
-        timeout_s: for each call, with all its attempts.
+        endpoints: URLs of the cluster's servers, also as a list or with commas. The next one is used when one fails.
+            With URLs, the client reads neither variables nor profiles.
+        ca_file: the certificates of the authorities to trust, instead of the system's.
+        cert_file, key_file: the client's certificate and private key. If they are from ``tkv login``, the client renews
+            them while it runs, provided that it may write to their directory. A file that is a mount point is
+            overwritten in place.
+        user, password: the credentials for a cluster with authentication. The client logs in again when its token
+            expires.
+        timeout_s: the time limit for each call, including all its attempts.
         tls: Twisted's TLS options instead of the files. Of ``CertificateOptions``, only the certificates, the key and
-            the trust root are used. The result of ``optionsForClientTLS`` is used as it is, so it has to have the host
-            name of all servers.
-        reactor: by default each call uses the asyncio loop that makes it, or else the installed reactor.
+            the trust root are used. The result of ``optionsForClientTLS`` is used as it is, so its host name must be
+            valid for all servers.
+        reactor: the Twisted reactor. By default, each call uses the running asyncio loop, or else the installed
+            reactor.
+
+    Raises:
+        SetupError: the variables or the profile are unusable.
     """
 
     def __init__(
@@ -123,10 +143,13 @@ class Client:
 
     @returns_deferred
     async def get(self, key: str | bytes, revision: int = 0) -> KeyValue | None:
-        """A key's value, with its revisions; None if it does not exist.
+        """Return a key with its value and its revisions, or None if the key does not exist.
 
         Args:
-            revision: read the value at this revision; 0: the current one.
+            revision: read the key as it was at this revision; 0 means now.
+
+        Raises:
+            CompactedError: the revision is no longer in the history.
         """
         response = await self.channel.unary(RANGE, RangeRequest(key=as_bytes(key), revision=revision))
         return response.kvs[0] if response.kvs else None
@@ -137,13 +160,21 @@ class Client:
     def get_text(self, key: str | bytes, default: T) -> AwaitableDeferred[str | T]: ...
     @returns_deferred
     async def get_text(self, key: str | bytes, default: object = None) -> Any:
-        """A key's value as a string, or ``default`` if it does not exist. Raises a ValueError if it is not UTF-8."""
+        """Return a key's value as a string, or ``default`` if the key does not exist.
+
+        Raises:
+            ValueError: the value is not UTF-8.
+        """
         pair = await self.get(key)
         return default if pair is None else decoded(key, pair.value, bytes.decode)
 
     @returns_deferred
     async def get_json(self, key: str | bytes, default: object = None) -> Any:
-        """What a key's JSON means, or ``default`` if it does not exist. Raises a ValueError if it is not JSON."""
+        """Return a key's value decoded from JSON, or ``default`` if the key does not exist.
+
+        Raises:
+            ValueError: the value is not JSON.
+        """
         pair = await self.get(key)
         return default if pair is None else decoded(key, pair.value, json.loads)
 
@@ -151,7 +182,13 @@ class Client:
     async def get_prefix(
         self, prefix: str | bytes, revision: int = 0, *, limit: int = 0, keys_only: bool = False
     ) -> Pairs:
-        """The keys that start with ``prefix``: all, or the first ``limit``. With ``keys_only``, values are empty."""
+        """Return the keys that start with ``prefix``, with their values.
+
+        Args:
+            revision: read the keys as they were at this revision; 0 means now.
+            limit: return at most this many keys; 0 means all.
+            keys_only: leave the values empty.
+        """
         if limit < 0:
             raise ValueError("limit must not be negative")
         start, end = prefix_range(prefix)
@@ -160,13 +197,13 @@ class Client:
 
     @returns_deferred
     async def count(self, prefix: str | bytes = "", revision: int = 0) -> int:
-        """The number of keys that start with ``prefix``."""
+        """Return the number of keys that start with ``prefix``, now or at ``revision``."""
         start, end = prefix_range(prefix)
         request = RangeRequest(key=start, range_end=end, revision=revision, count_only=True)
         return (await self.channel.unary(RANGE, request)).count
 
     def scan(self, prefix: str | bytes = "", revision: int = 0, *, keys_only: bool = False) -> RangeReader:
-        """Like :meth:`get_prefix`, for any number of keys: they are read while the program iterates over them."""
+        """Like :meth:`get_prefix`, but the keys need not fit in memory: they are read while you iterate over them."""
         return RangeReader(self.channel, as_bytes(prefix), revision, keys_only=keys_only)
 
     @returns_deferred
@@ -180,9 +217,18 @@ class Client:
     ) -> int:
         """Set a key, and return the revision of this change.
 
+        With ``ttl_s``, the key gets a lease of its own. The next write with ``ttl_s`` revokes that lease, and so does
+        :meth:`delete`, in whichever process they run, unless you have attached other keys to the lease. The lease stays
+        until it expires if the key is removed or overwritten in another way, if the answer to the write is lost, or if
+        the user may not read the key.
+
         Args:
-            lease: the key is deleted when this lease ends.
-            ttl_s: the key is deleted after this time instead, unless it is put again.
+            lease: delete the key when this lease ends.
+            ttl_s: delete the key after this time, unless it is put again. You cannot combine this with ``lease``.
+
+        Raises:
+            KVError: the write has failed. If ``code`` is ``UNAVAILABLE`` or ``DEADLINE_EXCEEDED``, it may still have
+                been applied, except after a :class:`ConnectError`.
         """
         request = put_request(key, value, lease)
         putting = self.channel.unary(PUT, request) if ttl_s is None else put_expiring(self.channel, request, ttl_s)
@@ -197,23 +243,28 @@ class Client:
         *,
         ttl_s: int | timedelta | None = None,
     ) -> int:
-        """Like :meth:`put`, with the value as JSON."""
+        """Like :meth:`put`, but encode the value as JSON."""
         return await self.put(key, to_json(value), lease, ttl_s=ttl_s)
 
     @returns_deferred
     async def update(
         self, key: str | bytes, function: Callable[[bytes | None], str | bytes], *, ttl_s: int | timedelta | None = None
     ) -> bytes:
-        """Set a key to what ``function`` makes of its value, or of None, and return that.
+        """Change a key atomically: pass its value to ``function``, write the result, and return the result.
 
-        The function is called again if another client changes the key meanwhile.
+        If another client changes the key in between, the function is called again, so it should have no other effects.
+        Nothing is written if the function raises an exception. Without ``ttl_s``, an unchanged value is not written
+        either.
 
         Args:
-            ttl_s: the key is deleted after this time from now, even if its value stays. None: it keeps its lease.
+            function: gets the value, or None if the key does not exist, and returns the new value. It cannot be
+                ``async``.
+            ttl_s: delete the key after this time from now, even if its value stays the same. By default, the key keeps
+                its lease, and so its time to live.
 
         Raises:
-            ContentionError: that has happened a hundred times. Nothing was written.
-            KVError: as for :meth:`put`; after UNAVAILABLE or DEADLINE_EXCEEDED, the value may have been written.
+            ContentionError: other clients have changed the key during each of 100 attempts. Nothing was written.
+            KVError: the write has failed, as in :meth:`put`. It is not repeated, so a change is never applied twice.
         """
         ttl_s = None if ttl_s is None else checked_ttl(ttl_s)
         attempts = count(1)
@@ -237,7 +288,7 @@ class Client:
 
     @returns_deferred
     async def delete(self, key: str | bytes) -> bool:
-        """Delete a key. Returns whether it existed."""
+        """Delete a key, and return whether it existed."""
         return await delete_with_lease(self.channel, as_bytes(key))
 
     @returns_deferred
@@ -251,10 +302,12 @@ class Client:
     async def txn(
         self, when: Iterable[Compare] = (), then: Sequence[RequestOp] = (), otherwise: Sequence[RequestOp] = ()
     ) -> Outcome:
-        """Check conditions and change keys in one step; :class:`~twistedkv.client.kv.txn.Key` makes both.
+        """Check conditions and change keys in one atomic step. :class:`Key` makes the conditions and operations.
 
         Args:
-            when: if all of them hold, ``then`` is carried out, and ``otherwise`` if not.
+            when: the conditions.
+            then: the operations to execute if all conditions hold.
+            otherwise: the operations to execute if a condition does not hold.
         """
         request = TxnRequest(compare=when, success=then, failure=otherwise)
         return Outcome(await self.channel.unary(TXN, request))
@@ -262,11 +315,11 @@ class Client:
     def watch(
         self, key: str | bytes = "", *, prefix: str | bytes = "", revision: int = 0, previous: bool = False
     ) -> Changes:
-        """Changes of a key, or of all keys with a prefix.
+        """Follow the changes to ``key``, or to all keys that start with ``prefix``.
 
         Args:
-            revision: begin with the changes of this revision; 0: with the next one.
-            previous: also give the value before each change.
+            revision: begin with the changes of this revision; 0 means with the next change.
+            previous: also deliver the value before each change, as :attr:`Change.previous`.
         """
         start, end = (as_bytes(key), b"") if key else prefix_range(prefix)
         request = WatchCreateRequest(key=start, range_end=end, start_revision=revision, prev_kv=previous)
@@ -276,30 +329,34 @@ class Client:
 
     @returns_deferred
     async def times(self, revisions: Iterable[int]) -> dict[int, datetime]:
-        """When revisions were reached, to the second. Those whose time is unknown are left out.
+        """Return the time of each revision, to the second. Revisions whose time is unknown are left out.
 
         Raises:
-            NoTimesError: the server does not record times; etcd does not.
+            NoTimesError: the server does not record times, for example because it is etcd.
         """
         return await times_of(self.channel, revisions)
 
     @returns_deferred
     async def revision_at(self, moment: datetime) -> int:
-        """The last revision at a moment, to the second, for example to read an old value with :meth:`get`.
+        """Return the revision that was current at a time, to the second, to read an old value with :meth:`get`.
 
         Args:
-            moment: without a time zone, it is in local time.
+            moment: the time. Without a time zone, it is local time.
 
         Raises:
             TooEarlyError: the server's history does not go back that far.
-            NoTimesError: the server does not record times; etcd does not.
+            NoTimesError: the server does not record times, for example because it is etcd.
         """
         return await revision_at(self.channel, moment)
 
     # --- coordination ------------------------------------------------------------------------------------------------
 
     def lease(self, ttl_s: int | timedelta) -> Lease:
-        """A lease that keeps itself alive, from ``async with`` or :meth:`Lease.grant` on."""
+        """Return a lease that renews itself: ``async with kv.lease(ttl_s=10) as lease``.
+
+        Args:
+            ttl_s: how long the lease and its keys remain if this program crashes.
+        """
         return Lease(self.channel, in_whole_seconds(ttl_s))
 
     def lock(
@@ -310,11 +367,14 @@ class Client:
         ttl_s: int | timedelta = 10,
         timeout_s: float | timedelta | None = None,
     ) -> Lock:
-        """A lock that is lost when ``lease`` ends. Without one, it has a lease of its own while it is held.
+        """Return a lock that only one client can hold at a time. A ``with`` or ``async with`` block acquires it.
+
+        The lock stores its keys below ``NAME/``. Do not put other keys there.
 
         Args:
-            ttl_s: of its own lease: how long the lock remains if this program crashes.
-            timeout_s: how long to wait for the lock before a TimeoutError; None: for ever.
+            lease: the lock is lost when this lease ends. By default, the lock has a lease of its own while it is held.
+            ttl_s: the TTL of the lock's own lease, which is how long the lock remains if this program crashes.
+            timeout_s: how long to wait for the lock before raising ``TimeoutError``; None means no limit.
         """
         timeout_s = None if timeout_s is None else in_seconds(timeout_s)
         if timeout_s is not None and timeout_s <= 0:
@@ -324,7 +384,7 @@ class Client:
         return Lock(self.channel, as_bytes(name), granted_id(lease), lease, timeout_s)
 
     def election(self, name: str | bytes, lease: GrantedLease | None = None) -> Election:
-        """An election. Without a lease, one can only observe it."""
+        """Return an election. Without a lease, you can only observe it. Most programs should use :meth:`leading`."""
         return Election(self.channel, as_bytes(name), granted_id(lease))
 
     # --- recipes that survive outages --------------------------------------------------------------------------------
@@ -333,26 +393,28 @@ class Client:
         """Elect one leader among the programs that call this: ``async with kv.leading("scheduler") as leading``.
 
         Args:
-            value: shown to other clients, for example our address.
-            ttl_s: how long nobody leads if this program crashes.
+            election: the name of the election. Its keys are stored below ``NAME/``; do not put other keys there.
+            value: what other clients see while this program leads, for example its address.
+            ttl_s: how long there is no leader if this program crashes.
         """
         return Leading(self.channel, as_bytes(election), as_bytes(value), in_whole_seconds(ttl_s))
 
     def mirror(self, prefix: str | bytes, on_change: Callable[[Change], object] | None = None) -> Mirror:
-        """A mapping of all keys with a prefix that is always up to date: ``async with kv.mirror("config/") as config``.
+        """Return a mapping of all keys with a prefix that stays up to date: ``async with kv.mirror("a/") as keys``.
 
         Args:
-            on_change: called for each change after the mapping has it. It may be an ``async`` function.
+            on_change: called with each :class:`Change` after the mapping has it. If it is an ``async`` function, each
+                call is awaited before the next one.
         """
         return Mirror(self.channel, as_bytes(prefix), on_change)
 
     def mirror_text(
         self, prefix: str | bytes, on_change: Callable[[str, str | None], object] | None = None
     ) -> DecodedMirror[str]:
-        """Like :meth:`mirror`, with strings, and with keys that lack the prefix.
+        """Like :meth:`mirror`, but the values are strings, and the keys are strings without the prefix.
 
         Args:
-            on_change: gets such a key and its new value, or None if it has none any more.
+            on_change: called with such a key and its new value, or with None if the key no longer has a value.
         """
         return DecodedMirror(self.mirror, prefix, bytes.decode, on_change)
 
@@ -370,12 +432,14 @@ class Client:
         *,
         check: Checks = None,
     ) -> Registration:
-        """Keep a key as long as the program runs: ``async with kv.register(Instance("web", "10.0.0.5:8080"))``.
+        """Keep a key while the program runs: ``async with kv.register(Instance("web", "10.0.0.5:8080"))``.
 
         Args:
-            key: an instance of a service, or any key with its ``value``.
+            key: an :class:`Instance` of a service, or any key.
+            value: the value of the key. An instance takes none.
             ttl_s: how long the key remains if this program crashes.
-            check: the key exists only while this :class:`Check`, or one with this target, passes. May be a list.
+            check: a :class:`Check`, the URL, command or function for one, or a list of these. The key exists only while
+                all checks pass.
         """
         if isinstance(key, Instance) and value:
             raise TypeError("an instance has no value; pass its TTL as ttl_s")
@@ -384,23 +448,28 @@ class Client:
 
     @returns_deferred
     async def services(self, name: str = "", tag: str = "") -> list[Instance]:
-        """The instances of a service, or of all services, optionally only those with a tag."""
+        """Return the passing instances of a service, or of all services, optionally only those with a tag."""
         return passing(await read_statuses(self.channel, name, tag))
 
     def catalog(self, name: str = "") -> Catalog:
-        """The instances of a service, or of all, always up to date: ``async with kv.catalog("web") as catalog``."""
+        """Follow the instances of a service, or of all services: ``async with kv.catalog("web") as catalog``."""
         return Catalog(self.channel, name)
 
     # --- other calls -------------------------------------------------------------------------------------------------
 
     @returns_deferred
     async def call(self, method: Method[Q, R], request: Q) -> R:
-        """Call any unary method of etcd's API, as listed in :mod:`twistedkv.client.methods`."""
+        """Send a gRPC request that has no method of its own, and return the response. Streams are not supported.
+
+        Args:
+            method: a constant from :mod:`twistedkv.client.methods`, such as ``MEMBER_LIST``.
+            request: a message from :mod:`twistedkv.pb.rpc_pb2`, such as ``MemberListRequest()``.
+        """
         return await self.channel.unary(method, request)
 
     @returns_deferred
     async def close(self) -> None:
-        """Close the connections of this event loop. Calls in progress fail."""
+        """Close the connections of this event loop, as the end of ``async with`` does. Calls in progress fail."""
         await self.channel.close()
 
     @returns_deferred

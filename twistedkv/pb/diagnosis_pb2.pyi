@@ -1,3 +1,4 @@
+# mypy: ignore-errors
 from twistedkv.pb import rpc_pb2 as _rpc_pb2
 from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper

@@ -25,7 +25,7 @@ _sym_db = _symbol_database.Default()
 from twistedkv.pb import rpc_pb2 as twistedkv_dot_pb_dot_rpc__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x18twistedkv/pb/lease.proto\x12\x07leasepb\x1a\x16twistedkv/pb/rpc.proto\"6\n\x05Lease\x12\n\n\x02ID\x18\x01 \x01(\x03\x12\x0b\n\x03TTL\x18\x02 \x01(\x03\x12\x14\n\x0cRemainingTTL\x18\x03 \x01(\x03\"\\\n\x14LeaseInternalRequest\x12\x44\n\x16LeaseTimeToLiveRequest\x18\x01 \x01(\x0b\x32$.etcdserverpb.LeaseTimeToLiveRequest\"_\n\x15LeaseInternalResponse\x12\x46\n\x17LeaseTimeToLiveResponse\x18\x01 \x01(\x0b\x32%.etcdserverpb.LeaseTimeToLiveResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x18twistedkv/pb/lease.proto\x12\x07leasepb\x1a\x16twistedkv/pb/rpc.proto\"F\n\x05Lease\x12\n\n\x02ID\x18\x01 \x01(\x03\x12\x0b\n\x03TTL\x18\x02 \x01(\x03\x12\x14\n\x0cRemainingTTL\x18\x03 \x01(\x03\x12\x0e\n\x05owner\x18\xe8\x07 \x01(\t\"\\\n\x14LeaseInternalRequest\x12\x44\n\x16LeaseTimeToLiveRequest\x18\x01 \x01(\x0b\x32$.etcdserverpb.LeaseTimeToLiveRequest\"_\n\x15LeaseInternalResponse\x12\x46\n\x17LeaseTimeToLiveResponse\x18\x01 \x01(\x0b\x32%.etcdserverpb.LeaseTimeToLiveResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -33,9 +33,9 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'twistedkv.pb.lease_pb2', _g
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_LEASE']._serialized_start=61
-  _globals['_LEASE']._serialized_end=115
-  _globals['_LEASEINTERNALREQUEST']._serialized_start=117
-  _globals['_LEASEINTERNALREQUEST']._serialized_end=209
-  _globals['_LEASEINTERNALRESPONSE']._serialized_start=211
-  _globals['_LEASEINTERNALRESPONSE']._serialized_end=306
+  _globals['_LEASE']._serialized_end=131
+  _globals['_LEASEINTERNALREQUEST']._serialized_start=133
+  _globals['_LEASEINTERNALREQUEST']._serialized_end=225
+  _globals['_LEASEINTERNALRESPONSE']._serialized_start=227
+  _globals['_LEASEINTERNALRESPONSE']._serialized_end=322
 # @@protoc_insertion_point(module_scope)

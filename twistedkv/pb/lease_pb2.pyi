@@ -1,3 +1,4 @@
+# mypy: ignore-errors
 from twistedkv.pb import rpc_pb2 as _rpc_pb2
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
@@ -7,14 +8,16 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class Lease(_message.Message):
-    __slots__ = ("ID", "TTL", "RemainingTTL")
+    __slots__ = ("ID", "TTL", "RemainingTTL", "owner")
     ID_FIELD_NUMBER: _ClassVar[int]
     TTL_FIELD_NUMBER: _ClassVar[int]
     REMAININGTTL_FIELD_NUMBER: _ClassVar[int]
+    OWNER_FIELD_NUMBER: _ClassVar[int]
     ID: int
     TTL: int
     RemainingTTL: int
-    def __init__(self, ID: _Optional[int] = ..., TTL: _Optional[int] = ..., RemainingTTL: _Optional[int] = ...) -> None: ...
+    owner: str
+    def __init__(self, ID: _Optional[int] = ..., TTL: _Optional[int] = ..., RemainingTTL: _Optional[int] = ..., owner: _Optional[str] = ...) -> None: ...
 
 class LeaseInternalRequest(_message.Message):
     __slots__ = ("LeaseTimeToLiveRequest",)

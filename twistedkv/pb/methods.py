@@ -17,6 +17,7 @@ from twistedkv.errors import Code, RPCError
 from twistedkv.pb import certificates_pb2 as pki
 from twistedkv.pb import diagnosis_pb2 as diagnosis
 from twistedkv.pb import history_pb2 as history
+from twistedkv.pb import quotas_pb2 as quotas
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb import v3election_pb2 as election
 from twistedkv.pb import v3lock_pb2 as lock
@@ -203,6 +204,8 @@ TIMES = _retried("History/Times", history.TimesRequest, history.TimesResponse, I
 AUTHORS = _retried("History/Authors", history.AuthorsRequest, history.AuthorsResponse, KEYS, "history/authors")
 INSPECT = _retried("Diagnosis/Inspect", diagnosis.InspectRequest, diagnosis.InspectResponse, IDENTITY)
 REHEARSE = _retried("Diagnosis/Rehearse", diagnosis.RehearseRequest, diagnosis.RehearseResponse, ADMIN)
+SET_QUOTA = _retried("Quotas/Set", quotas.SetQuotaRequest, quotas.SetQuotaResponse, ADMIN, "quota/set")
+LIST_QUOTAS = _retried("Quotas/List", quotas.ListQuotasRequest, quotas.ListQuotasResponse, IDENTITY, "quota/list")
 
 # Only ours. The service also checks the caller's certificate.
 INVITE = _once("Certificates/Invite", pki.InviteRequest, pki.InviteResponse, ADMIN)

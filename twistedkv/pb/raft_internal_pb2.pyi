@@ -1,3 +1,4 @@
+# mypy: ignore-errors
 from twistedkv.pb import rpc_pb2 as _rpc_pb2
 from twistedkv.pb import membership_pb2 as _membership_pb2
 from twistedkv.pb import etcdserver_pb2 as _etcdserver_pb2

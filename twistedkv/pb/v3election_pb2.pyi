@@ -1,3 +1,4 @@
+# mypy: ignore-errors
 from twistedkv.pb import rpc_pb2 as _rpc_pb2
 from twistedkv.pb import kv_pb2 as _kv_pb2
 from google.protobuf import descriptor as _descriptor

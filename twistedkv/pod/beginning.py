@@ -59,9 +59,9 @@ def decide(name: str, cluster: InitialCluster, token: str, answers: Mapping[str,
     for pod, seen in running.items():
         me = _member_at(own_urls, seen)
         if me is None:
-            return Wait(f"{pod} runs a cluster that does not have this member; add it as docs/helm.md describes")
+            return Wait(f"{pod} runs a cluster that does not have this member; add it: see tkv help helm lost volume")
         if me.client_urls:  # it could vote twice, and forget changes that it has acknowledged
-            return Wait(f"{pod} knows that this member had data; see 'A lost volume' in docs/helm.md")
+            return Wait(f"{pod} knows that this member had data; see tkv help helm lost volume")
 
     founding = new_cluster(cluster, name, token)
     for seen in running.values():
@@ -77,7 +77,7 @@ def decide(name: str, cluster: InitialCluster, token: str, answers: Mapping[str,
     # A majority must have had a log when the first member started. The running ones may not have heard of all of them.
     has_started = any(each.client_urls for seen in running.values() for each in seen.members)
     if has_started and len(running) <= len(cluster) // 2:
-        return Wait(f"most pods have lost their data, but not {', '.join(running)}; see docs/helm.md")
+        return Wait(f"most pods have lost their data, but not {', '.join(running)}; see tkv help helm")
     return Found()
 
 

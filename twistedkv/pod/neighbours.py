@@ -88,7 +88,7 @@ class Neighbours:
         try:
             return _running_cluster(peer_url, tls)
         except ssl.SSLCertVerificationError:
-            return Unknown("has a certificate that this pod does not trust; see 'A lost volume' in docs/helm.md")
+            return Unknown("has a certificate that this pod does not trust; see tkv help helm lost volume")
         except (OSError, HTTPException, ValueError) as error:
             return Unknown(f"does not answer ({error})")
 

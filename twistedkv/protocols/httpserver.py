@@ -189,6 +189,7 @@ class HTTP1Connection(Protocol):
     def __init__(self, server: HTTP1Server, peer: Peer) -> None:
         self._server = server
         self._peer = peer
+        self.sender = peer.sender
         self._known = server.known[peer.secure]
         self._state = IDLE
         self._serving = False  # in _serve, whose caller flushes the output

@@ -31,6 +31,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
+from twistedkv.fairness import Sender
 from twistedkv.protocols.grpc.server import GrpcServerConnection
 from twistedkv.protocols.http2.frames import PREFACE
 from twistedkv.protocols.httpserver import HTTP1Connection
@@ -77,11 +78,13 @@ class AcceptedConnection(Protocol):
     """One accepted connection. Its first bytes decide whether it uses HTTP/2 or HTTP/1.1."""
 
     transport: Any  # a DirectTransport
+    sender: Sender  # of the transport
 
     def __init__(self, port: HTTPPort, client: Peer | None = None) -> None:
         self._port = port
         self._client = client  # None: as the transport says
         self._write_batch = port.write_batch
+        self._crowd = port.write_batch.slicer.crowd
         self._timers = port.timers
         self._seconds = port.reactor.seconds
         self._opening = b""  # first bytes, until the protocol is known
@@ -92,6 +95,7 @@ class AcceptedConnection(Protocol):
         self._was_blocked = False  # and the HTTP/2 protocol was not told yet that it reads again
 
     def connectionMade(self) -> None:
+        self.sender = self.transport.sender
         if isinstance(self.transport.getPeer(), IPv4Address | IPv6Address):
             self.transport.setTcpNoDelay(True)
             self.transport.setTcpKeepAlive(True)
@@ -106,6 +110,8 @@ class AcceptedConnection(Protocol):
             with self._write_batch:
                 grpc.receive(data, self._seconds())
                 self._write_batch.mark(self)
+            if self.sender.client != self._crowd.last:
+                self._crowd.note(self.sender.client)
             if not grpc.idle:
                 self._timers.watch_deadlines()
                 if grpc.request_bytes > UNCOUNTED_BYTES:
@@ -118,6 +124,8 @@ class AcceptedConnection(Protocol):
         elif self._http1 is not None:
             with self._write_batch:
                 self._http1.dataReceived(data)
+            if self.sender.client != self._crowd.last and self._port.is_for_clients:
+                self._crowd.note(self.sender.client)
             if self._http1.request_bytes > UNCOUNTED_BYTES:
                 self._port.request_memory.count(self)
         else:
@@ -205,8 +213,11 @@ class AcceptedConnection(Protocol):
         self._http1.makeConnection(self.transport)
 
     def _peer(self) -> Peer:
-        if self._client is not None:
-            return self._client
+        peer = self._client or self._peer_of_transport()
+        self.sender.client = peer.client
+        return peer._replace(sender=self.sender)
+
+    def _peer_of_transport(self) -> Peer:
         address = self.transport.getPeer()
         host, port = (address.host, address.port) if isinstance(address, IPv4Address | IPv6Address) else ("", 0)
         transport = self.transport
@@ -327,6 +338,7 @@ class HTTPPort:
         self.reactor = reactor
         self.grpc_factory = grpc_factory
         self.http1_factory = http1_factory
+        self.is_for_clients = grpc_factory is not None  # and not for other members, which wait for no turn
         self.write_batch = write_batch
         self._outgoing = outgoing
         self._http1_refusal = http1_refusal
@@ -334,7 +346,8 @@ class HTTPPort:
         self.request_memory = RequestMemory()
         self._state = PortState.LISTENING
         self._handshakes = HandshakeLimiter()  # of all listeners
-        self._poller = Poller(reactor, write_batch) if SUPPORTED and IReactorFDSet.providedBy(reactor) else None
+        can_poll = SUPPORTED and IReactorFDSet.providedBy(reactor)
+        self._poller = Poller(reactor, write_batch, takes_turns=self.is_for_clients) if can_poll else None
         self._listeners: list[IListeningPort] = []
         self._revocations: list[RevocationWatch] = []
         self._open: dict[DirectTransport | TLSDetector, AcceptedConnection] = {}

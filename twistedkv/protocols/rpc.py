@@ -9,9 +9,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, fields
+from enum import Enum
 from typing import Any, Final, NamedTuple, Protocol
 
 from twistedkv.errors import Code, KVError, RPCError
+from twistedkv.fairness import MEMBER, Client, Sender, client_of
 from twistedkv.pb.methods import Method
 from twistedkv.pb.rpc_pb2 import RangeRequest
 from twistedkv.state.auth.caller import NOBODY, Caller
@@ -51,6 +53,20 @@ class Peer(NamedTuple):
     user: str = ""  # whom all calls count as; only for connections inside this process
     lacks_certificate: bool = False  # clients of this port need one, so this one may only sign in to the console
     certificate: bytes = b""  # the verified client certificate, in DER
+    sender: Sender = Sender(MEMBER)  # set by the port
+
+    @property
+    def client(self) -> Client:
+        """Whose turns the requests take, unless they have a user of their own."""
+        return client_of(self.user, self.common_name, self.host)
+
+
+class Cost(Enum):
+    """What a call counts as for the rates of its user. A request that consists of several calls counts once."""
+
+    OF_METHOD = "a write or a read, as its method says"
+    WRITE = "a write, because the request that begins with this call is one"
+    NOTHING = "nothing, because it is a step of another request"
 
 
 @dataclass(eq=False, slots=True, weakref_slot=True)
@@ -81,6 +97,13 @@ class Call:
     # For the observer, set by handlers:
     readable_s: float = field(default=0.0, init=False)  # when a read could begin, if it had to wait
     readonly_txn: bool = field(default=False, init=False)
+    cost = Cost.OF_METHOD  # not a field, which every call would have to set
+
+    @property
+    def client(self) -> Client:
+        """Whose turns the work for this call takes."""
+        peer = self.peer
+        return client_of(self.caller.user or peer.user, peer.common_name, peer.host)
 
     @property
     def writable(self) -> bool:

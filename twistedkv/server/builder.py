@@ -28,6 +28,7 @@ from twistedkv.server.core.forwarded import ForwardedProposals
 from twistedkv.server.core.installer import SnapshotInstaller
 from twistedkv.server.core.leaseclock import LeaseClock
 from twistedkv.server.core.lifecycle import Lifecycle
+from twistedkv.server.core.lines import WriteLines
 from twistedkv.server.core.proposals import Proposals, Proposer
 from twistedkv.server.core.raftdriver import RaftDriver
 from twistedkv.server.core.reactions import Reactions
@@ -140,7 +141,7 @@ def build_member(
         header=cluster.header,
         write_batch=host.write_batch,
         clock=host.reactor,
-        slicer=replace(host.slicer),
+        slicer=replace(host.slicer, shared_budget_s=host.slicer.budget_s),  # all clients wait for this one
         metrics=host.metrics,
         database=state.database,
         sweeper=state.sweeper,
@@ -193,6 +194,7 @@ def build_member(
         life=life,
     )
     life.at_end += [
+        requests.proposer.lines.stop,
         reactions.stop,
         raft_driver.stop,
         apply_queue.stop,
@@ -351,8 +353,21 @@ def _build_requests(
         wake=life.wake,
         v2_refusal=cluster.guard.refusal,
     )
+    lines = WriteLines(
+        crowd=host.slicer.crowd,
+        waiting=waiting,
+        is_making_room=state.database.is_making_room,
+        clock=reactor,
+        timeout_s=timeout_s,
+    )
     proposer = Proposer(
-        proposals=proposals, raft_log=node.log, applier=applier, sweeper=state.sweeper, writer=wal.writer, life=life
+        proposals=proposals,
+        lines=lines,
+        raft_log=node.log,
+        applier=applier,
+        sweeper=state.sweeper,
+        writer=wal.writer,
+        life=life,
     )
 
     def propose_revocation(request: InternalRaftRequest) -> Deferred[bytes]:

@@ -27,6 +27,7 @@ from twistedkv.state.cluster.downgrade import Downgrade
 from twistedkv.state.cluster.levels import (
     CERTIFICATE_REGISTER,
     FIRST_LEVEL,
+    QUOTAS,
     RANGES_CHECKED_BY_ALL,
     NewerClusterError,
     check_known,
@@ -34,6 +35,7 @@ from twistedkv.state.cluster.levels import (
     series_in,
 )
 from twistedkv.state.cluster.members import Membership
+from twistedkv.state.cluster.quotas import Quotas
 from twistedkv.state.cluster.register import Register
 from twistedkv.state.lease import Lessor, encode_record, record_key
 from twistedkv.state.oldreads import are_checked_by_all, without_ranges
@@ -109,6 +111,7 @@ class Loaded(NamedTuple):
     auth: AuthStore
     feature_level: int
     register: Register
+    quotas: Quotas
     meta: dict[bytes, bytes]  # all records of Bucket.META
     last_second: int  # Unix time of the last change of the store; 0 if unknown
 
@@ -143,6 +146,7 @@ class Applier:
         auth: users and roles; none by default.
         feature_level: see :mod:`twistedkv.state.cluster.levels`.
         register: of the certificates; an empty one by default.
+        quotas: of prefixes and users; none by default.
     """
 
     def __init__(
@@ -157,6 +161,7 @@ class Applier:
         auth: AuthStore | None = None,
         feature_level: int = FIRST_LEVEL,
         register: Register | None = None,
+        quotas: Quotas | None = None,
     ) -> None:
         self.store = store
         self.lessor = lessor
@@ -168,6 +173,7 @@ class Applier:
         self.auth = auth or AuthStore(store.record)
         self.feature_level = feature_level
         self.register = register or Register()
+        self.quotas = quotas or Quotas()
         self.series = ""  # until an entry sets it
         self.checks = PermissionChecker(self.auth, lessor)
         self._downgrade_observers: list[Callable[[], object]] = []
@@ -239,7 +245,7 @@ class Applier:
             return self._revoke(request.lease_revoke.ID)
         response: Message | None = None
         if request.HasField("lease_grant"):
-            response = self._grant(request.lease_grant)
+            response = self._grant(request.lease_grant, request.header.username)
         elif request.HasField("lease_checkpoint"):
             self._checkpoint(request.lease_checkpoint)
         elif request.HasField("compaction"):
@@ -262,11 +268,15 @@ class Applier:
             response = self._login(request.authenticate)
         elif field := auth_field(request):
             response = self.auth.apply(getattr(request, field))
+            if field == "auth_user_delete":  # below the level QUOTAS, no user has a quota
+                self.quotas.remove_user(request.auth_user_delete.name, self.store.record)
         elif request.HasField("range"):
             self._raise_level(level_in(request.range))
             self._set_series(series_in(request.range))
             if self.feature_level >= CERTIFICATE_REGISTER:
                 self.register.apply(request.range, self.store.record)
+            if self.feature_level >= QUOTAS:
+                self.quotas.apply(request.range, self.auth.has_user, self.store.record)
         else:  # skipping it could make this member differ from the others permanently
             raise NewerClusterError("its log has an unknown kind of entry")
         return ApplyResult(self.store.revision, b"" if response is None else response.SerializeToString())
@@ -318,6 +328,11 @@ class Applier:
         self.v2.hub.restored(state.v2.hub.history)
         self.auth.restore(state.auth)
         self.register.restore(state.register)
+        if self.feature_level >= QUOTAS and (state.feature_level < QUOTAS or not state.series):
+            # A snapshot from a member of etcd has no quotas, or those of a snapshot that it received long ago.
+            self.quotas.keep(state.quotas, self.auth.has_user, self.store.record)
+        else:
+            self.quotas.restore(state.quotas)
         before, self.feature_level = self.feature_level, state.feature_level
         self._raise_level(before)  # a snapshot from a member of etcd lacks the level
         self._set_series(state.series or self.series)  # such a snapshot lacks the series, too
@@ -359,8 +374,8 @@ class Applier:
             self.series = series
             self.store.record(Bucket.META, META_SERIES, series.encode())
 
-    def _grant(self, request: pb.LeaseGrantRequest) -> pb.LeaseGrantResponse:
-        lease = self.lessor.grant(request.ID, request.TTL)
+    def _grant(self, request: pb.LeaseGrantRequest, user: str) -> pb.LeaseGrantResponse:
+        lease = self.lessor.grant(request.ID, request.TTL, user if self.feature_level >= QUOTAS else "")
         self.store.record(Bucket.LEASES, record_key(lease.id), encode_record(lease))
         return pb.LeaseGrantResponse(ID=lease.id, TTL=lease.ttl_s)
 

@@ -45,6 +45,23 @@ class KeySet:
         for start, end in zip(other._starts, other._ends, strict=True):
             self.add(start, end)
 
+    def subtract(self, other: KeySet) -> None:
+        """Remove all keys of ``other``. Each of them must be in this set."""
+        for start, end in zip(other._starts, other._ends, strict=True):
+            at = bisect_right(self._starts, start) - 1
+            first, last = self._starts.pop(at), self._ends.pop(at)
+            self.add(first, start)
+            if end is not None:
+                self.add(end, last)
+
+    def overlaps(self, start: bytes, end: bytes | None) -> bool:
+        """Whether the set has any of the keys that :meth:`add` would add."""
+        at = len(self._starts) if end is None else bisect_left(self._starts, end)
+        if not at or (end is not None and end <= start):
+            return False
+        limit = self._ends[at - 1]
+        return limit is None or start < limit
+
     def covers(self, key: bytes, range_end: bytes) -> bool:
         """Whether all keys of a request's range are in the set."""
         at = bisect_right(self._starts, key) - 1

@@ -7,6 +7,7 @@ Leases are granted, revoked and attached by log entries, on every member. When t
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from sys import intern
 
 from twistedkv.errors import LeaseExistsError, LeaseNotFoundError, LeaseTTLTooLargeError
 from twistedkv.pb.lease_pb2 import Lease as LeaseRecord
@@ -19,12 +20,13 @@ _NO_KEYS: frozenset[bytes] = frozenset()  # shared, because an empty set would t
 class GrantedLease:
     """One lease and the keys attached to it."""
 
-    __slots__ = ("highest", "id", "keys", "lowest", "remaining_ttl_s", "ttl_s")
+    __slots__ = ("highest", "id", "keys", "lowest", "owner", "remaining_ttl_s", "ttl_s")
 
-    def __init__(self, lease_id: int, ttl_s: int, remaining_ttl_s: int = 0) -> None:
+    def __init__(self, lease_id: int, ttl_s: int, remaining_ttl_s: int = 0, owner: str = "") -> None:
         self.id = lease_id  # signed 64 bits, not 0
         self.ttl_s = ttl_s
         self.remaining_ttl_s = remaining_ttl_s  # as of the last checkpoint; 0 without one
+        self.owner = intern(owner)  # the user whose quota it counts for; empty before the feature level QUOTAS
         self.keys: set[bytes] | frozenset[bytes] = _NO_KEYS
         self.lowest = self.highest = b""  # of all keys that were ever attached
 
@@ -55,6 +57,9 @@ class Lessor:
     """Which leases exist and which keys are attached to each. A key has at most one lease.
 
     Shorter TTLs than ``min_ttl_s`` are raised to it.
+
+    Attributes:
+        owned: the number of leases of each user who has any.
     """
 
     def __init__(self, min_ttl_s: int = 1, leases: Iterable[GrantedLease] = ()) -> None:
@@ -64,6 +69,9 @@ class Lessor:
         self._on_revoked: Callable[[GrantedLease], None] = self._on_granted
         self.min_ttl_s = min_ttl_s
         self._leases = {lease.id: lease for lease in leases}
+        self.owned: dict[str, int] = {}
+        for lease in self._leases.values():
+            self._count(lease.owner, 1)
 
     def subscribe(self, on_granted: Callable[[GrantedLease], None], on_revoked: Callable[[GrantedLease], None]) -> None:
         """Call these functions for each lease that is granted or revoked from now on. There is only one subscriber."""
@@ -94,7 +102,7 @@ class Lessor:
         if lease_id and lease_id not in self._leases:
             raise LeaseNotFoundError
 
-    def grant(self, lease_id: int, ttl_s: int) -> GrantedLease:
+    def grant(self, lease_id: int, ttl_s: int, owner: str = "") -> GrantedLease:
         """Create a lease. The id 0 is refused, because it means no lease."""
         if not lease_id:
             raise LeaseNotFoundError
@@ -102,8 +110,9 @@ class Lessor:
             raise LeaseTTLTooLargeError
         if lease_id in self._leases:
             raise LeaseExistsError
-        lease = self._leases[lease_id] = GrantedLease(lease_id, max(ttl_s, self.min_ttl_s))
+        lease = self._leases[lease_id] = GrantedLease(lease_id, max(ttl_s, self.min_ttl_s), owner=owner)
         self.granted += 1
+        self._count(owner, 1)
         self._on_granted(lease)
         return lease
 
@@ -112,6 +121,7 @@ class Lessor:
         lease = self.get(lease_id)
         del self._leases[lease_id]
         self.revoked += 1
+        self._count(lease.owner, -1)
         self._on_revoked(lease)
         return lease
 
@@ -128,6 +138,7 @@ class Lessor:
         are kept. Only followers install snapshots, so there are no deadlines to preserve.
         """
         before, self._leases = self._leases, other._leases
+        self.owned = other.owned
         # A lease with the same id but another TTL was revoked and granted again in between.
         for lease in before.values():
             if not _same(lease, self._leases.get(lease.id)):
@@ -152,6 +163,12 @@ class Lessor:
         if (lease := self._leases.get(lease_id)) is not None:
             lease.detach(key)
 
+    def _count(self, owner: str, change: int) -> None:
+        if owner:
+            self.owned[owner] = self.owned.get(owner, 0) + change
+            if not self.owned[owner]:
+                del self.owned[owner]
+
 
 def _same(lease: GrantedLease, other: GrantedLease | None) -> bool:
     return other is not None and lease.ttl_s == other.ttl_s
@@ -170,11 +187,12 @@ def record_key(lease_id: int) -> bytes:
 
 def encode_record(lease: GrantedLease) -> bytes:
     """A lease's record: ``leasepb.Lease``, without its keys."""
-    return LeaseRecord(ID=lease.id, TTL=lease.ttl_s, RemainingTTL=lease.remaining_ttl_s).SerializeToString()
+    record = LeaseRecord(ID=lease.id, TTL=lease.ttl_s, RemainingTTL=lease.remaining_ttl_s, owner=lease.owner)
+    return record.SerializeToString()
 
 
 def load_leases(records: Mapping[bytes, bytes]) -> Iterator[GrantedLease]:
     """Decode all records. The leases have no keys yet."""
     for encoded in records.values():
         record = LeaseRecord.FromString(encoded)
-        yield GrantedLease(record.ID, record.TTL, record.RemainingTTL)
+        yield GrantedLease(record.ID, record.TTL, record.RemainingTTL, record.owner)

@@ -8,6 +8,10 @@
 :class:`Capabilities`     for a database on a server, and for finding damage; any of its attributes
 ========================  ==========================================================================================
 
+With ``TimedBackend``, ``tkv history`` shows times, and ``tkv get --at "1 hour ago"`` works. ``PagedBackend`` speeds up
+a start, and paginated reads of old revisions. Without ``SizedBackend``, the member reads only 32 rows at a time, so
+that large values do not fill its memory. ``FindsPrevious`` speeds up watches with ``prev_kv``.
+
 An attribute that is None counts as missing. To add an optional method, declare it in one of these classes.
 """
 

@@ -7,8 +7,9 @@ at a time. All functions block.
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import Final, NamedTuple, Protocol
+from typing import Final, NamedTuple, Protocol, runtime_checkable
 
 from twistedkv.storage.backend import MAX_MAIN, Backend, PagedBackend, RevisionRow, last_of
 from twistedkv.storage.optional import Exposes, method_of, optional, overrides
@@ -17,6 +18,7 @@ PAGE_BYTES: Final = 4 << 20  # of keys and values; a good limit for work that re
 UNKNOWN: Final = -1  # the length of a value that a backend does not tell
 
 _BLIND_ROWS: Final = 32  # per call of a backend that cannot tell sizes; 48 MiB with the largest usual values
+_MEASURED_ROWS: Final = 500  # per call, when values are read to learn their lengths
 _BLIND_STEP_ROWS: Final = 5_000  # per step of its compaction
 
 
@@ -126,6 +128,14 @@ class SizedBackend(PagedBackend, Protocol):
         return last_of(MAX_MAIN)
 
 
+@runtime_checkable
+class Overstating(Protocol):
+    """A backend whose ``columns_at`` sometimes has only upper bounds for the lengths of the values."""
+
+    def overstates_lengths(self) -> bool:
+        """Whether that is so now."""
+
+
 def scan_page(source: Scanned, first: int, last: int, limit: int, limit_bytes: int = PAGE_BYTES) -> Page:
     """See :meth:`SizedBackend.scan_page`."""
     return method_of(source, SizedBackend.scan_page)(first, last, limit, limit_bytes)
@@ -151,6 +161,22 @@ def rows_page(backend: Backend, revisions: Sequence[int], limit_bytes: int = PAG
 def columns_at(backend: PagedBackend, key: bytes, range_end: bytes | None, last: int, limit: int) -> KeyColumns:
     """See :meth:`SizedBackend.columns_at`."""
     return method_of(backend, SizedBackend.columns_at)(key, range_end, last, limit)
+
+
+def exact_columns_at(backend: PagedBackend, key: bytes, range_end: bytes | None, last: int, limit: int) -> KeyColumns:
+    """Like :func:`columns_at`, but reads the values if the backend does not know their exact lengths."""
+    columns = columns_at(backend, key, range_end, last, limit)
+    if UNKNOWN not in columns.value_bytes[:1] and not (
+        isinstance(backend, Overstating) and backend.overstates_lengths()
+    ):
+        return columns
+    lengths: dict[int, int] = {}
+    unread = sorted(columns.revisions)
+    while unread and (rows := rows_page(backend, unread[:_MEASURED_ROWS]).rows):
+        lengths.update({row.revision: len(row.value) for row in rows})
+        del unread[: bisect_right(unread, rows[-1].revision)]
+    # A missing row is reported by the first read of its value.
+    return columns._replace(value_bytes=[lengths.get(revision, 0) for revision in columns.revisions])
 
 
 def last_indexed(backend: PagedBackend) -> int:

@@ -1,4 +1,8 @@
-"""What a plugin may say about its URLs, and the defaults for URLs of the usual form."""
+"""What a plugin may say about its URLs, and the defaults for URLs of the usual form.
+
+Give the plugin any methods of :class:`URLRules`. By default, a location is the URL without its user, password and
+parameters, a URL is shown without its password and secret parameters, and the data outlasts the process.
+"""
 
 from __future__ import annotations
 

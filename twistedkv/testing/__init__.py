@@ -36,10 +36,10 @@ class ServerError(Exception):
 
 
 class Server:
-    """A running server.
+    """A running server, with the methods that do not need its process.
 
     Attributes:
-        url: such as ``https://127.0.0.1:23790``.
+        url: the URL for clients, such as ``https://127.0.0.1:23790``.
         host, port: the parts of ``url``.
         ca_file, cert_file, key_file: the files that a client needs for TLS; empty without TLS. If you start the server
             with your own certificates, set these before you call :meth:`put` or :meth:`clear`.
@@ -57,20 +57,20 @@ class Server:
             self.ca_file, self.cert_file, self.key_file = (str(directory / "pki" / name) for name in files)
 
     def client(self, **options: Any) -> BlockingClient:
-        """A new client of this server, which is closed with the fixture or the block. ``options`` are its arguments."""
+        """Return a new client, which is closed after the test or the block. ``options`` are its arguments."""
         from twistedkv.client import BlockingClient  # see _call
 
         self._clients.append(BlockingClient(self.url, **self._files() | options))
         return self._clients[-1]
 
     def async_client(self, **options: Any) -> Client:
-        """A new client for asyncio or Twisted. Use it in an ``async with`` block."""
+        """Return a new client for asyncio or Twisted. Use it in an ``async with`` block."""
         from twistedkv.client import Client  # see _call
 
         return Client(self.url, **self._files() | options)
 
     def close_clients(self) -> None:
-        """Close what :meth:`client` has returned."""
+        """Close all clients that :meth:`client` has returned."""
         while self._clients:
             self._clients.pop().close()
 
@@ -85,7 +85,7 @@ class Server:
         """Delete all keys, leases, users and roles.
 
         Args:
-            password: of root, if authentication is enabled. This disables it.
+            password: the password of root, if authentication is enabled. Authentication is then disabled.
         """
         if password:
             token = self._call("auth/authenticate", {"name": "root", "password": password})["token"]
@@ -116,7 +116,11 @@ class Server:
 
 
 class ServerProcess(Server):
-    """A server that tests can stop and start. It keeps its URL and its data, however it ends.
+    """A server that tests can stop and start. It keeps its URL, its certificates and its data, however it ends.
+
+    :func:`server` and the pytest fixture ``etcd`` provide one. That fixture is running and empty at the start of each
+    test. The fixture ``etcd_server`` is the same server for a whole session, and is not emptied. To pass arguments to
+    :func:`server`, override the fixture ``etcd_options``.
 
     Args:
         directory: for the log of the process, and for the data unless an option says otherwise.
@@ -162,8 +166,8 @@ class ServerProcess(Server):
         """Delete all keys, leases, users and roles.
 
         Args:
-            password: of root, if authentication is enabled. Without it, the server is restarted with no data, unless an
-                option says where the data is.
+            password: the password of root, if authentication is enabled. Without the password, such a server is
+                restarted with no data, unless an option says where the data is.
         """
         from urllib.error import HTTPError  # see Server._call
 
@@ -214,11 +218,14 @@ def _plain(value: Any) -> str | list[Any]:
 
 @contextmanager
 def server(tls: bool = True, **options: Any) -> Iterator[ServerProcess]:
-    """Start a server on a free port of this machine, and stop it at the end of the block.
+    """Start a server on a free port of this machine, and stop it at the end of the ``with`` block.
+
+    The server also stops if this process is killed. It keeps its data in memory, and restores it from its write-ahead
+    log after a restart. For more than 256 MB of data, pass ``storage=None``, so that it uses a file.
 
     Args:
         tls: whether clients must use TLS.
-        options: see :func:`twistedkv.embed.member`.
+        options: the options of the member; see :func:`twistedkv.embed.member`.
 
     Raises:
         ServerError: the server does not start.

@@ -8,7 +8,8 @@ imagePullSecrets: []
 members: 3
 shrinkFrom: 0  # the former number, to confirm that you have removed the surplus members
 
-# The end of the Services' full names, for the certificates.
+# The end of the Services' full names. For a release kv, the certificates are valid for kv-client, kv and the pod's
+# kv-N.kv, each also with .NAMESPACE, .NAMESPACE.svc and .NAMESPACE.svc.cluster.local.
 clusterDomain: cluster.local
 
 # The size and class of the members' volumes. An empty class means the default.
@@ -16,18 +17,21 @@ volume:
   size: 10Gi
   storageClass: ""
 
-# With a Secret here, the chart runs one member and its standby on PostgreSQL instead, without volumes.
+# With a Secret here, the chart runs one member and its standby on PostgreSQL or MySQL instead, without volumes.
 postgresql:
   secret: ""
   key: uri  # its entry with the database's URL
 
 certificates:
-  # More host names or IPv4 addresses at which clients reach the members.
+  # More host names or IPv4 addresses at which clients reach the members. An upgrade adds them to the certificates.
+  # Each member advertises them and the clients' Service, so `tkv … --cluster` reaches some members more than once.
   extraHosts: []
   # A Secret with ca.crt and ca.key from `tkv certs create`. By default, the chart creates one. A pair on
   # PostgreSQL takes it only to restore a backup that has no CA.
   caSecret: ""
-  # With a name here, cert-manager issues the certificates instead. The issuer has to provide ca.crt.
+  # With a name here, cert-manager issues and renews the certificates instead, and there are no invitations. Choose
+  # this at the installation. The issuer has to provide ca.crt. Use a CA issuer for this release alone, because
+  # whoever gets a certificate from it can connect, also as a member.
   issuerRef:
     name: ""
     kind: Issuer
@@ -42,20 +46,24 @@ backup:
 
 # Encryption at rest. Encrypted backups include the CA.
 encryption:
-  secret: ""  # an existing Secret
+  secret: ""  # an existing Secret; keep a copy outside the Kubernetes cluster
   key: keys  # its entry with the keys
 
-# Restores a backup into empty volumes, or into an empty database.
+# Restores a backup into empty volumes, or into an empty database. The pods record each used id in the folder "restores"
+# beside their backups, or in restore.from if they write none. A pod that has data records the id as used, too.
 restore:
   id: ""  # a name for this restore, such as today's date. Each name works only once.
   from: ""  # s3://BUCKET/PREFIX or a mounted directory; by default, backup.bucket or backup.claim
-  at: ""  # a time such as 2026-12-17T14:00Z; by default, the newest moment
+  at: ""  # a time such as 2026-12-17T14:00Z, in UTC if it has no zone; by default, the newest moment
   index: 0  # an entry of the log, instead of a time
-  series: ""  # needed if the backups have several; see `tkv snapshot list`
-  newCA: false  # accepts that clients need new certificates, if the backup has no CA and the old one is lost
+  series: ""  # needed if the backups have several histories; the first pod then exits, and its log lists them
+  # Accepts that clients need new certificates, if the backup has no CA and the old one is lost. The new CA must not be
+  # older than the restored moment, because it could be one that the cluster has replaced.
+  newCA: false
   bumpRevision: 1000000000  # protects clients that remember revisions; 0 keeps the history of the keys
 
-# The pods' account, for example for a cloud role that may use the bucket. It needs no permissions in Kubernetes.
+# The pods' account, for example for a cloud role that replaces backup.secret. It needs no permissions in Kubernetes,
+# and Kubernetes' own token is not mounted.
 serviceAccount:
   create: false
   name: ""  # by default, the release's name if the chart creates it, or else the namespace's default account
@@ -63,18 +71,22 @@ serviceAccount:
 
 # These need the Prometheus Operator.
 monitoring:
-  podMonitor: false
-  alerts: ""  # rules for a PrometheusRule: --set-file monitoring.alerts=contrib/alerts.yml
+  podMonitor: false  # lets Prometheus scrape the pods
+  # Rules for a PrometheusRule: --set-file monitoring.alerts=contrib/alerts.yml. They cover all clusters, so set this
+  # for one release only.
+  alerts: ""
   labels: {}  # by which your Prometheus selects both
 
 # More options for twistedkv, such as --auto-compaction-retention=1h.
 extraArgs: []
-# More entries for the container's env and volumeMounts, and for the pod's volumes.
+# More entries for the container's env and volumeMounts, and for the pod's volumes, for example for a bucket's CA and
+# AWS_CA_BUNDLE.
 extraEnv: []
 extraVolumeMounts: []
 extraVolumes: []
 
-# Lets Kubernetes evict only as many pods at a time as the cluster can do without.
+# Lets Kubernetes evict only as many pods at a time as the cluster can do without. A single member has no budget, and
+# is unavailable while its pod is replaced.
 disruptionBudget: true
 
 # Timings and thresholds of the probes. A start may take ten minutes, because a member first loads all keys.

@@ -26,6 +26,8 @@ OWN = {  # without TLS and peers
     "twistedkv_auto_compaction_retention",
     "twistedkv_build_info",
     "twistedkv_database_backlog_bytes",
+    "twistedkv_quota_refused_total",
+    "twistedkv_quota_warned_total",
     "twistedkv_raft_backlog_bytes",
     "twistedkv_raft_log_bytes",
     "twistedkv_reactor_longest_turn_cpu_seconds",

@@ -8,4 +8,6 @@ class DashboardTests(DashboardCase):
     def test_panels(self) -> None:
         """Every panel shows data of etcd 3.5, except those with metrics that it lacks or measures only every 30 s."""
         cluster = self.cluster_of(EtcdProcess, EtcdProcess, options=["--metrics=extensive"])
-        self.check_panels(cluster, empty={"Certificates", "Last backup", "Round trip to peers, 99 %", "Slow turns"})
+        cluster.start()
+        lacking = {"Certificates", "Last backup", "Slow turns", "Fullest quotas", "Requests beyond a quota"}
+        self.check_panels(cluster, empty={*lacking, "Round trip to peers, 99 %"})

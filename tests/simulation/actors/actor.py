@@ -12,7 +12,7 @@ from twisted.python.failure import Failure
 
 from tests.simulation.actors.connection import Connection
 from tests.simulation.checks.truth import Violation
-from twistedkv.errors import Code, KVError, RPCError
+from twistedkv.errors import Code, KVError, QuotaExceededError, RateLimitedError, RPCError
 from twistedkv.pb.methods import Method
 
 
@@ -52,10 +52,13 @@ class Actor:
 
         Raises:
             KVError: the call has failed, or its outcome is unknown.
+            Violation: a limit has refused it. Root is exempt, and writes to no prefix whose quota is enforced.
         """
         connection = self.connect()
         try:
             return await connection.ask(method, request, timeout_s)
+        except (QuotaExceededError, RateLimitedError) as error:
+            raise Violation(f"{type(self).__name__} must get in, and is told: {error}") from error
         except KVError:
             self.disconnect()
             raise

@@ -21,6 +21,7 @@ from tests.simulation.actors.leasing import Owner
 from tests.simulation.actors.moving import move_first_member
 from tests.simulation.actors.oldprogram import Finisher, OldProgram
 from tests.simulation.actors.residents import Resident
+from tests.simulation.actors.tenants import TENANTS, Auditor, Landlord, Tenant
 from tests.simulation.actors.v2clients import V2Client
 from tests.simulation.actors.watching import SimulatedWatcher
 from tests.simulation.checks.buffers import check_buffers
@@ -64,6 +65,9 @@ class Cast:
             self.residents = [Resident(world, "busy", pause_s=1.0), Resident(world, "idle", pause_s=8.0)]
             self._start(Browser(world), *self.residents, Repeater(world, 0.25, KeptRecords().check))
             self._start(KeyLoser(world))
+        if plan.quotas:
+            tenants = (Tenant(world, user, number) for number, user in enumerate(2 * TENANTS, 1))
+            self._start(Landlord(world), Auditor(world), *tenants)
         if plan.encryption:
             self._start(Repeater(world, 10.0, _change_the_key), Repeater(world, 1.0, check_secrecy))
         if plan.backups:

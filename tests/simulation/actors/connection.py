@@ -21,6 +21,7 @@ from twistedkv.protocols.sockets.loopback import LoopbackTransport
 from twistedkv.protocols.tls.contexts import CLIENT_ALPN, TLSConfig
 from twistedkv.protocols.tls.issued import DER
 from twistedkv.protocols.tls.layer import ClientContext, HandshakeLimiter, TLSTransport
+from twistedkv.state.auth.store import ROOT
 
 _GREETING_S = 1.0
 
@@ -33,14 +34,22 @@ class BaseConnection(Protocol):
     def __init__(self, machine: Machine) -> None:
         self.machine = machine
         self.process = machine.process
+        self.user: str | None = None  # if it has not come through the port
         self._clock = machine.world.clock
         self._socket: LoopbackTransport
 
     @classmethod
     def as_root(cls, machine: Machine) -> Self:
         """Connect like a program that embeds the member, which needs no login. The machine must serve clients."""
+        plan = machine.world.plan
+        # All connections of a user are one client. Without a user, each address is one.
+        return cls.as_user(machine, ROOT if plan.users or plan.certificates or plan.hosts == 1 else "")
+
+    @classmethod
+    def as_user(cls, machine: Machine, user: str) -> Self:
+        """Connect as the console does for a user who has signed in. The machine must serve clients."""
         connection = cls(machine)
-        connection.open(connection, as_root=True)
+        connection.open(connection, user)
         return connection
 
     @classmethod
@@ -55,12 +64,12 @@ class BaseConnection(Protocol):
         """
         connection, clock = cls(machine), machine.world.clock
         if tls is None:
-            connection.open(connection, as_root=False)
+            connection.open(connection, None)
             return connection
         context = ClientContext(tls, clock, cls.alpn, verify=bool(tls.trusted_ca_file))
         wrap, shaken = context.wrap_for(machine.config.advertise_client_urls[0].host), Deferred[None]()
         layer = TLSTransport(connection, clock, wrap, HandshakeLimiter(), ready=shaken)
-        connection.open(layer, as_root=False)
+        connection.open(layer, None)
         try:
             await shaken
             await connection._accepted()
@@ -82,10 +91,11 @@ class BaseConnection(Protocol):
             if not is_valid_at(own, self.machine.wall_s()):
                 raise ConnectionError("the client's certificate has wrong dates")
 
-    def open(self, outermost: Protocol, *, as_root: bool) -> None:
-        """Connect ``outermost``, which is this object or its TLS layer."""
+    def open(self, outermost: Protocol, user: str | None) -> None:
+        """Connect ``outermost``, which is this object or its TLS layer; without a user, through the port."""
+        self.user = user
         self._socket = LoopbackTransport(self._clock, outermost)
-        self.process.accept(self._socket, as_root=as_root)
+        self.process.accept(self._socket, user)
 
     def close(self) -> None:
         """End the connection and its calls."""

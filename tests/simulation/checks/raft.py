@@ -10,8 +10,8 @@ from collections.abc import Callable, Sequence
 from typing import NamedTuple
 from zlib import crc32
 
+from tests.simulation.checks.quotas import QuotaHistory
 from tests.simulation.checks.truth import AppliedEntry, Truth, V2Facts, Violation
-from tests.support.encryption import NEW, keyring
 from twistedkv.pb.kv_pb2 import KeyValue
 from twistedkv.raft.messages import Entry, EntryType, Message, MessageType, Role
 from twistedkv.server.member import Member
@@ -20,8 +20,6 @@ from twistedkv.state.v2.tree import V2Store
 from twistedkv.storage.backend import RevisionRow, main_of
 from twistedkv.storage.mvcc.chunks import NUMBERS
 from twistedkv.storage.mvcc.store import Store
-
-_SEAL_BYTES = len(keyring(NEW).seal(b"", b""))
 
 
 class AppliedResult(NamedTuple):
@@ -68,6 +66,7 @@ class RunChecks:
 
     def __init__(self, lease_ended: Callable[[int], None], wall_s: Callable[[], float]) -> None:
         self.truth = Truth(wall_s)
+        self.quotas = QuotaHistory(self.truth)
         self._lease_ended = lease_ended
         self.leaders: dict[int, int] = {}  # by term
         self.elections = 0
@@ -156,6 +155,7 @@ class RunChecks:
             store.revision,
             store.compacted,
             member.state.applier.cluster_version,
+            member.state.applier.feature_level,
             outcome.v2_event,
             watched.tree(member.state.applier.v2),
         )
@@ -188,6 +188,7 @@ class RunChecks:
         if picture != truth.members_at(index):
             raise Violation(f"{name} has the members {picture} after {index}: {truth.members_at(index)}")
         self.has_keys_and_leases(name, loaded)
+        self.quotas.check_loaded(name, loaded)
 
     def has_keys_and_leases(self, name: str, loaded: Loaded) -> None:
         """Check the keys of a state, and the leases to which they are attached.
@@ -218,8 +219,7 @@ class RunChecks:
                 event = live[key]
                 expected = (event.revision, event.create_revision, event.version, event.lease)
                 packed, *others, value_bytes = numbers
-                # After a start, the size is that in the database, which encryption makes larger.
-                if (main_of(packed), *others) != expected or value_bytes - len(event.value) not in (0, _SEAL_BYTES):
+                if (main_of(packed), *others) != expected or value_bytes != len(event.value):
                     raise Violation(f"{name} has {key!r} with {numbers}, and it is {event}")
                 pair = encoded and KeyValue.FromString(encoded)
                 found = pair and (pair.mod_revision, pair.create_revision, pair.version, pair.lease, pair.value)

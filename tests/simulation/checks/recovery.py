@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from tests.simulation.actors.connection import Connection
+from tests.simulation.actors.tenants import audit_all
 from tests.simulation.checks.identity import check_identity
 from tests.simulation.checks.restores import why_not_backed_up
 from tests.simulation.checks.secrecy import check_secrecy
@@ -95,6 +96,8 @@ async def judge(world: Any) -> None:
         raise Violation(f"HashKV differs: {hashes}")
     world.history.check()
     world.tenures.check()
+    if world.plan.quotas:
+        await audit_all(world)
     if world.plan.encryption:
         check_secrecy(world)
     if world.plan.certificates:

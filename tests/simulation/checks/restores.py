@@ -113,6 +113,7 @@ def _restore(world: Any, target: Target) -> int:
     if index not in truth.entries or truth.entries[index].revision != revision:
         raise Violation(f"{name} has revision {revision} after entry {index}, and that is {truth.entries.get(index)}")
     world.checks.has_keys_and_leases(name, loaded)
+    world.checks.quotas.check_loaded(name, loaded)
     if target.revision not in (None, revision) or target.last not in (None, index):
         raise Violation(f"{name} has revision {revision} after entry {index}")
     if target.time_ms is not None and not _has_no_right_time(world, restored):

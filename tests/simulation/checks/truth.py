@@ -39,6 +39,7 @@ class AppliedEntry(NamedTuple):
     revision: int  # of the store, after this entry
     compacted: int  # the compact revision, after this entry
     version: str  # of the cluster, after this entry
+    level: int  # the feature level, after this entry
     v2_event: V2Facts | None  # of a request to the v2 keys API
     tree: int  # checksum of the v2 store, after this entry
 

@@ -19,7 +19,6 @@ from twistedkv.raft.messages import Entry
 from twistedkv.server.bootstrap.founding import BootstrapError
 from twistedkv.server.member import Member
 from twistedkv.state.apply import Loaded
-from twistedkv.state.auth.store import ROOT
 from twistedkv.storage.backend import BackendError
 from twistedkv.storage.wal.files import DamagedEndError, DiskFullError, WALDamagedError, WALFailedError
 
@@ -51,6 +50,12 @@ class Process:
     def member(self) -> Member | None:
         """The member; None until its data is open, and after it has stopped."""
         return None if self._member is None or self._member.stopped else self._member
+
+    @property
+    def applied_index(self) -> int:
+        """Of its member, also after that has stopped."""
+        assert self._member is not None
+        return self._member.state.applier.applied_index
 
     @property
     def ready(self) -> bool:
@@ -119,10 +124,11 @@ class Process:
 
     # --- clients -------------------------------------------------------------------------------------
 
-    def accept(self, client: LoopbackTransport, *, as_root: bool) -> None:
-        """Connect a client, through the port or like a program that embeds the member."""
-        if as_root:
-            server: IProtocol = self.service.getServiceNamed("client-ports").ports.accept(ROOT)
+    def accept(self, client: LoopbackTransport, user: str | None) -> None:
+        """Connect a client, like a program that embeds the member; if ``user`` is None, through the port."""
+        if user is not None:
+            host = f"10.0.1.{len(self._sockets) % self._world.plan.hosts}"
+            server: IProtocol = self.service.getServiceNamed("client-ports").ports.accept(user, host)
         else:
             server = self.time.listening[CLIENT_PORT].buildProtocol(None)
         self._sockets.append(LoopbackTransport(_Arrivals(self.time, self._world.random), server))

@@ -48,7 +48,7 @@ class DiagnosisScenarios:
         for expected in (
             "m1 is the leader",
             "no alarms",
-            "at most 0% of the quota is used",
+            "at most 0% of the database's quota is used",
             "the clocks are synchronized",
         ):
             self.assertIn(expected, good)

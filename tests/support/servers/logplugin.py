@@ -1,4 +1,4 @@
-"""The plugin of ``docs/plugins.md`` that keeps the log in PostgreSQL, with a driver that twistedkv does not use."""
+"""The plugin of ``contrib/plugins`` that keeps the log in PostgreSQL, with a driver that twistedkv does not use."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from tests.support.load.crash import FAST_ELECTION, CrashTest
 from tests.support.load.standby import TakeoverTest
 from tests.support.servers.cluster import until
 from tests.support.servers.owncertificates import OwnCertificatesProcess
-from tests.support.servers.plugins import ON_A_SERVER, PluginCase, tinypg_url
+from tests.support.servers.plugins import PluginCase, tinypg_url
 from tests.support.servers.postgresql import UNSAFE, Server, connect
 from tests.support.servers.standby import StandbyPair
 
@@ -34,9 +34,9 @@ class LogPluginCase(PluginCase):
 
     def setUp(self) -> None:
         super().setUp()
-        self.install(ON_A_SERVER)
+        self.install("tinypg")
         shutil.rmtree(self.project)
-        self.install("The log in the database")
+        self.install("tinylog")
         self.patch(os, "environ", {**os.environ, "PYTHONPATH": str(self.packages)})
 
     def start_server(self) -> PluginServer:

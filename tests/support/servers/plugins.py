@@ -1,4 +1,4 @@
-"""Installs a storage plugin of ``docs/plugins.md``, and uses it as its author would."""
+"""Installs a storage plugin of ``contrib/plugins``, and uses it as its author would."""
 
 from __future__ import annotations
 
@@ -9,21 +9,19 @@ from random import Random
 
 from tests.support.encryption import NEW
 from tests.support.load.crash import FAST_ELECTION, CrashTest
-from tests.support.pluginpage import write_files
+from tests.support.pluginpage import copy_plugin
 from tests.support.servers.encryption import EncryptionCase
 from tests.support.servers.postgresql import Server
 from tests.support.servers.processes import ServerProcess, TwistedkvProcess
-
-ON_A_SERVER = "An SQL database on a server"  # a section of the page
 
 
 class PluginCase(EncryptionCase):
     """Installs the plugin into a directory beside the packages of this environment, which need not be copied."""
 
-    def install(self, section: str) -> None:
-        """Install the package in this section of the page."""
+    def install(self, name: str) -> None:
+        """Install the package in this directory of ``contrib/plugins``."""
         self.project, self.packages = self.directory / "project", self.directory / "packages"
-        write_files(self.project, section)
+        copy_plugin(name, self.project)
         offline = ("--no-deps", "--no-index", "--no-build-isolation")
         self.run_python("-m", "pip", "install", "--quiet", *offline, f"--target={self.packages}", ".")
 
@@ -83,7 +81,7 @@ class PluginCase(EncryptionCase):
 
 
 def tinypg_url(server: Server, driver: str, database: str = "postgres") -> str:
-    """The URL of a database for the plugin of the section :data:`ON_A_SERVER`."""
+    """The URL of a database for the plugin ``tinypg``."""
     if driver == "pg8000":
         return f"tinypg+pg8000://twistedkv@/{database}?unix_sock={server.directory}/.s.PGSQL.5432"
     return f"tinypg+psycopg2://twistedkv@/{database}?host={server.directory}"

@@ -1,4 +1,4 @@
-"""The commands, scripts and configuration in docs/http.md work with the real curl, Node.js and nginx."""
+"""The commands in docs/http.md, and the scripts in contrib/http, work with the real curl, Node.js and nginx."""
 
 from __future__ import annotations
 
@@ -14,14 +14,11 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import quote
 
-from twisted.trial.unittest import SynchronousTestCase
-
 from tests import ROOT
 from tests.support.documentation import Block, DocumentationCase, blocks
 from tests.support.programs import require
 from tests.support.servers.cluster import until
 from tests.support.servers.processes import HANG_S, free_ports
-from twistedkv.api.rest.problems import Kind
 from twistedkv.client import BlockingClient
 
 PAGE: Final = (ROOT / "docs" / "http.md").read_text()
@@ -69,7 +66,7 @@ def _is_shown(output: str, shown: str) -> bool:
 
 
 class _PageCase(DocumentationCase):
-    """A new member, and the files that the page asks to save."""
+    """A new member, the scripts, and the files that the page asks to save."""
 
     def setUp(self) -> None:
         super().setUp()
@@ -77,6 +74,8 @@ class _PageCase(DocumentationCase):
         for block in blocks(PAGE):
             for name in _FILE_NAME.findall(block.before):
                 (self.directory / name).write_text(self.localized(block.code))
+        for script in (ROOT / "contrib" / "http").iterdir():
+            (self.directory / script.name).write_text(self.localized(script.read_text()))
         self.start_member()
 
     def start_member(self) -> None:
@@ -126,8 +125,16 @@ class CommandTests(_PageCase):
         sessions = [block.code for block in blocks(PAGE) if block.is_commands]
         commands = [command for session in sessions for command in _COMMAND.finditer(session)]
         self.assertEqual(len(commands), PAGE.count("\n$ "))
+        polls = []
         for command in commands:
-            self.check(command["script"].replace("\n> ", "\n"), command["output"])
+            if "?wait=" in command["script"]:  # the next command runs in a second terminal
+                polls.append(self._spawn(command["script"]))
+            else:
+                self.check(command["script"].replace("\n> ", "\n"), command["output"])
+        ((poll, log),) = polls
+        (shown,) = (block.code for block in blocks(PAGE) if block.code.startswith("HTTP/2"))
+        self.assertEqual(poll.wait(HANG_S), 0, log.read_text())
+        self.assertTrue(_is_shown(log.read_text(), shown), log.read_text())
         readme = blocks((ROOT / "README.md").read_text())
         (with_curl,) = (block for block in readme if "$ tkv curl" in block.code)
         self.connect().put("greeting", "hello")
@@ -237,10 +244,3 @@ def _terminate(script: subprocess.Popen[bytes], end_of_job: Path) -> None:
     if script.poll() is None:
         os.killpg(script.pid, signal.SIGTERM)
     script.wait(HANG_S)
-
-
-class ReferenceTests(SynchronousTestCase):
-    def test_errors(self) -> None:
-        """The table of errors has each code with its status."""
-        listed = re.findall(r"^\| (\d{3}) \| `([a-z-]+)` \|", PAGE, re.MULTILINE)
-        self.assertEqual(listed, [(str(kind.status), kind.code) for kind in Kind])

@@ -26,7 +26,7 @@ RUN_BY: Final = {
     "postgresql.md": "tests/postgresql/test_setup_page.py",
     "security.md": "tests/system/cli/test_profiles.py",
     "services.md": "tests/system/docs/test_services_page.py",
-    "testing.md": "tests/install/test_packaging.py",
+    "tutorial.md": "tests/system/docs/test_tutorial.py",
     "upgrading.md": "tests/long/test_upgrade.py",
 }
 
@@ -62,6 +62,12 @@ class PageTests(DocumentationCase):
         """A program gets a key as a variable."""
         self.run_block(Block("", "sh", "twistedkv --data-dir=data\n"))
         self.run_page(PAGES["settings.md"])
+
+    def test_quotas(self) -> None:
+        """A prefix and a user get limits, in a cluster with authentication."""
+        self.run_block(Block("", "sh", "twistedkv --data-dir=data\n"))
+        self.run_block(Block("", "sh", "tkv user add root:pw\ntkv auth enable\nexport TWISTEDKVCTL_USER=root:pw\n"))
+        self.run_page(PAGES["quotas.md"])
 
     def test_replicas(self) -> None:
         """Two replicas share a port, and serve writes and reads there."""

@@ -1,4 +1,4 @@
-"""The Python examples of the manual, and ordinary use of the client library, pass ``mypy --strict``."""
+"""The Python examples of the manual, its plugins, and ordinary use of the client library, pass ``mypy --strict``."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import ROOT
 from tests.support.documentation import blocks
+from tests.support.pluginpage import PLUGINS
 from tests.system.docs.examples import PROGRAM, python_examples
 
 # The libraries in the last section have no annotations, or too few.
@@ -84,14 +85,7 @@ def use_blocking(kv: BlockingClient, minute: timedelta) -> None:
 """
 
 # The examples that other examples import: the page, a word in the example, and the name of its module.
-_IMPORTED: Final = (
-    ("recipes.md", "kv = BlockingClient()", "store"),
-    ("plugins.md", "class LMDBPlugin", "twistedkv_lmdb"),
-    ("plugins.md", "class TinySQLPlugin", "twistedkv_tinysql"),
-    ("plugins.md", "class TinyPGPlugin", "twistedkv_tinypg"),
-    ("plugins.md", "class TinyLogPlugin", "twistedkv_tinylog"),
-    ("plugins.md", "class DuckDBPlugin", "twistedkv_duckdb"),
-)
+_IMPORTED: Final = (("recipes.md", "kv = BlockingClient()", "store"),)
 
 
 def _client_page(examples: list[str]) -> list[str]:
@@ -110,7 +104,7 @@ def _modules() -> dict[str, str]:
             modules[re.sub(r"\W", "_", f"{page.name}_{number}")] = code
     for page_name, word, name in _IMPORTED:
         (modules[name],) = [code for code in python_examples(page_name) if word in code]
-    return modules
+    return modules | {path.stem: path.read_text() for path in PLUGINS.glob("*/*.py")}
 
 
 class TypeTests(SynchronousTestCase):

@@ -319,3 +319,31 @@ tests:
       - expr: *firing
         eval_time: 6m
         exp_samples: [{labels: '{alertname="KVChangesNotBackedUp",job="kv",instance="a"}', value: 1}]
+
+  - name: Quotas that are nearly full, below 80 %, full for a moment, or allow nothing
+    interval: 1m
+    input_series:
+      - {series: 'twistedkv_quota_use{job="kv",instance="a",limit="keys",prefix="full/"}', values: 80x9 79x9}
+      - {series: 'twistedkv_quota_limit{job="kv",instance="a",limit="keys",prefix="full/"}', values: 100x19}
+      - {series: 'twistedkv_quota_use{job="kv",instance="b",limit="keys",prefix="full/"}', values: 80x9 79x9}
+      - {series: 'twistedkv_quota_limit{job="kv",instance="b",limit="keys",prefix="full/"}', values: 100x19}
+      - {series: 'twistedkv_quota_use{job="kv",instance="a",limit="reads",user="shop"}', values: 45x9 0x9}
+      - {series: 'twistedkv_quota_limit{job="kv",instance="a",limit="reads",user="shop"}', values: 50x19}
+      - {series: 'twistedkv_quota_use{job="kv",instance="b",limit="reads",user="shop"}', values: 0x19}
+      - {series: 'twistedkv_quota_limit{job="kv",instance="b",limit="reads",user="shop"}', values: 50x19}
+      - {series: 'twistedkv_quota_use{job="nameless",instance="a",limit="leases"}', values: 12x9 0x9}
+      - {series: 'twistedkv_quota_limit{job="nameless",instance="a",limit="leases"}', values: 10x19}
+      - {series: 'twistedkv_quota_use{job="kv",instance="a",limit="writes",user="burst"}', values: 0x5 50x2 0x10}
+      - {series: 'twistedkv_quota_limit{job="kv",instance="a",limit="writes",user="burst"}', values: 50x19}
+      - {series: 'twistedkv_quota_use{job="kv",instance="a",limit="keys",prefix="frozen/"}', values: 7x19}
+      - {series: 'twistedkv_quota_limit{job="kv",instance="a",limit="keys",prefix="frozen/"}', values: 0x19}
+      - {series: 'twistedkv_quota_use{job="kv",instance="a",limit="writes",user="reader"}', values: 0x19}
+      - {series: 'twistedkv_quota_limit{job="kv",instance="a",limit="writes",user="reader"}', values: 0x19}
+    promql_expr_test:
+      - expr: count by (alertname, job, prefix, user, limit) (ALERTS{alertstate="firing"})
+        eval_time: 8m
+        exp_samples:
+          - {labels: '{alertname="KVQuotaNearlyFull",job="kv",limit="keys",prefix="full/"}', value: 1}
+          - {labels: '{alertname="KVQuotaNearlyFull",job="kv",limit="reads",user="shop"}', value: 1}
+          - {labels: '{alertname="KVQuotaNearlyFull",job="nameless",limit="leases"}', value: 1}
+      - {expr: 'ALERTS', eval_time: 18m, exp_samples: []}

@@ -47,6 +47,6 @@ class AlertRuleTests(SynchronousTestCase):
 
     def test_table_in_the_docs(self) -> None:
         """The docs list all alerts with their severity."""
-        page = (ROOT / "docs" / "monitoring.md").read_text()
-        listed = dict(re.findall(r"^\| `(KV\w+)` \|.*\| (\w+) \|$", page, re.MULTILINE))
+        page = (ROOT / "docs" / "reference" / "monitoring.md").read_text()
+        listed = dict(re.findall(r"^\| `(KV\w+)` \| (\w+) \|", page, re.MULTILINE))
         self.assertEqual(listed, {rule["alert"]: rule["labels"]["severity"] for rule in self.rules})

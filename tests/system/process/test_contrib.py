@@ -90,7 +90,7 @@ class LastingTests(SynchronousTestCase):
         first, *rules = (line for line in (ROOT / ".dockerignore").read_text().splitlines() if line[:1] != "#")
         allowed = {rule[1:] for rule in rules if rule.startswith("!")}
         self.assertEqual(first, "*")
-        self.assertLessEqual({"LICENSE", "README.md", "man", "pyproject.toml", "tap", "twistedkv"}, allowed)
+        self.assertLessEqual({"LICENSE", "README.md", "docs", "man", "pyproject.toml", "tap", "twistedkv"}, allowed)
         self.assertEqual(allowed & {"certs", "data", "data-cluster"}, set())
 
 

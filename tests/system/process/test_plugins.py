@@ -1,11 +1,15 @@
-"""The storage plugins in ``docs/plugins.md`` work. ``make test-install`` also installs the first as the page says.
+"""The storage plugins in ``contrib/plugins`` work. ``make test-install`` also installs one beside the wheel.
 
 The one for a server is tested in ``tests/postgresql/test_plugin.py``, and DuckDB in ``tests/long/test_plugins.py``.
 """
 
 from __future__ import annotations
 
-from tests.support.pluginpage import TEST_MODULE
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests import ROOT
+from tests.support.documentation import blocks
+from tests.support.pluginpage import PLUGINS, source_of
 from tests.support.servers.plugins import PluginCase
 
 
@@ -14,14 +18,22 @@ class PluginTests(PluginCase):
 
     def test_plugin(self) -> None:
         """The plugin for LMDB works."""
-        self.install("An example: LMDB")
-        self.assert_passes_contract(TEST_MODULE)
+        self.install("lmdb")
+        self.assert_passes_contract("test_twistedkv_lmdb")
         self.assert_survives_kills(f"lmdb://{self.directory}/lmdb")
         self.assertTrue((self.directory / "lmdb" / "data.mdb").exists())
 
     def test_sql_plugin(self) -> None:
         """A dialect with nothing but the portable defaults works."""
-        self.install("An SQL database")
+        self.install("tinysql")
         self.assert_passes_contract("test_twistedkv_tinysql")
         self.assert_survives_kills(f"tinysql:///{self.directory}/tiny.db")
         self.assertTrue((self.directory / "tiny.db").exists())
+
+
+class PageTests(SynchronousTestCase):
+    def test_example(self) -> None:
+        """``docs/plugins.md`` shows the code and the entry point of the plugin that is tested here."""
+        shown = {block.language: block.code for block in blocks((ROOT / "docs" / "plugins.md").read_text())}
+        self.assertEqual(shown["python"], source_of("tinysql"))
+        self.assertIn(shown["toml"], (PLUGINS / "tinysql" / "pyproject.toml").read_text())

@@ -202,7 +202,7 @@ class CheckTests(SynchronousTestCase):
         etcds = probe_of({'go_info{version="go1.24"}': 1.0})
         text = self.found_one(member(1, ours), member(2, first), member(3, etcds))
         self.assertIn("releases: m1 twistedkv 0.2.0, m2 twistedkv 0.1.0, m3 etcd 3.5.33", text)
-        for third, advice in ((etcds, "docs/from-etcd.md"), (first, "docs/upgrading.md")):
+        for third, advice in ((etcds, "help from-etcd"), (first, "help upgrading")):
             findings = examine(ClusterFacts(_NOW, [member(1, ours), member(2, first), member(3, third)]))
             self.assertIn(advice, next(each.advice for each in findings if "releases" in each.text))
         texts = [each.text for each in examine(ClusterFacts(_NOW, [member(number, ours) for number in (1, 2, 3)]))]

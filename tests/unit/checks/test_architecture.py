@@ -9,7 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import ROOT
 
-_PAGES = ("ARCHITECTURE.md", "CONTRIBUTING.md", "SECURITY.md", "docs/design.md")
+_PAGES = ("ARCHITECTURE.md", "CONTRIBUTING.md", "SECURITY.md", "DESIGN.md")
 _STEP = re.compile(r"^\| `([\w/]+\.py)` \| (`[\w.`, ]+`) \|", re.MULTILINE)
 _PATH = re.compile(r"`([\w/]+(?:/|\.(?:py|md|proto)))`")
 

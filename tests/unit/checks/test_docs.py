@@ -10,6 +10,7 @@ from typing import Final
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import ROOT
+from tools.site import pages
 
 _LINK: Final = re.compile(r"\[[^]]+\]\((?!https?:)([^)#\s]*)(?:#([^)]*))?\)")
 _HEADING: Final = re.compile(r"^#+ (.+)$", re.MULTILINE)
@@ -37,12 +38,20 @@ class ManualTests(SynchronousTestCase):
     def test_links(self) -> None:
         """Each link and image leads to a file in this repository and, if it names a heading, to that heading."""
         broken = []
-        for page in (*ROOT.glob("*.md"), *(ROOT / "docs").glob("*.md")):
+        for page in pages():
             for path, anchor in _LINK.findall(page.read_text()):
                 target = page.parent / path if path else page
                 if not target.exists() or (anchor and anchor not in _anchors(target)):
                     broken.append(f"{page.name}: {path}#{anchor}")
         self.assertEqual(broken, [])
+
+    def test_navigation(self) -> None:
+        """The site's navigation and the README lead to each page."""
+        listed = re.findall(r": (\S+\.md)$", (ROOT / "mkdocs.yml").read_text(), re.MULTILINE)
+        names = [page.relative_to(ROOT).as_posix() for page in pages()]
+        self.assertEqual(sorted(listed), sorted(names))
+        linked = {path for path, _ in _LINK.findall((ROOT / "README.md").read_text())}
+        self.assertEqual(set(names) - linked, {"README.md"})
 
     def test_no_old_messages(self) -> None:
         """Each message in troubleshooting.md is still in the source. An ellipsis stands for any text."""

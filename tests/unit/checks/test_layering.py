@@ -13,8 +13,8 @@ from tests import ROOT
 # The rooms of a package, from the lowest to the highest. A module imports from its own room and from those before it.
 # The modules and folders of a package that are not listed are above those that are, and may import each other.
 ORDER = {
-    "twistedkv": "errors fileaccess privatefiles reactor slices turns waiting gocompat pb config raft storage plugins "
-    "state protocols client keyspace admin server api console app cli embed testing",
+    "twistedkv": "errors fairness fileaccess privatefiles reactor slices turns waiting gocompat pb config raft storage "
+    "plugins state protocols client keyspace admin server api console app cli embed testing",
     "twistedkv.storage": "optional backend checksums keyring columns interfaces urls paging previous mvcc wal sql "
     "mysql postgresql",
     "twistedkv.client": "methods awaitable transport finding kv concurrency",
@@ -25,7 +25,10 @@ ORDER = {
     "twistedkv.app.pki.cluster": "records rotation ownfiles trust others clients following leading keeper invitations "
     "revoking service joining builder",
 }
-PURE = "errors slices gocompat pb raft state storage.mvcc protocols.http protocols.http1 protocols.http2 protocols.grpc"
+PURE = (
+    "errors fairness slices gocompat pb raft state storage.mvcc protocols.http protocols.http1 protocols.http2 "
+    "protocols.grpc"
+)
 _IMPURE = {"twisted", "sqlalchemy", "ssl", "OpenSSL", "os", "time", "socket", "threading", "random"}
 _MAX_MODULES = 15
 _WITH_PROCESSES = ("servers", "clients", "etcd", "comparison", "load", "released")  # in tests/support

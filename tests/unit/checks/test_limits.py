@@ -18,16 +18,16 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import ROOT
 
-_SECTION: Final = re.compile(r"^## Queues, buffers and histories$(.*?)(?=^## |\Z)", re.DOTALL | re.MULTILINE)
+_TABLE: Final = re.compile(r"^\|[^|]*\| limit \|.*\n((?:\|.*\n)+)", re.MULTILINE)
 _LIMIT_CELL: Final = re.compile(r"^\|[^|]*\|([^|]*)\|", re.MULTILINE)
-_FIGURE: Final = re.compile(r"(?P<number>\d+(?:,\d{3})*)(?: (?P<unit>[KMG]iB))?(?:<!-- (?P<name>[\w.]+) -->)?")
-_UNITS: Final = {None: 1, "KiB": 1 << 10, "MiB": 1 << 20, "GiB": 1 << 30}
+_FIGURE: Final = re.compile(r"(?P<number>\d+(?:,\d{3})*)(?: (?P<unit>[KMG]iB|hours))?(?:<!-- (?P<name>[\w.]+) -->)?")
+_UNITS: Final = {None: 1, "KiB": 1 << 10, "MiB": 1 << 20, "GiB": 1 << 30, "hours": 3600}
 
 
 def _figures() -> list[re.Match[str]]:
-    """The figures in the column "limit" of all tables. The name of the v2 API is not one."""
-    (section,) = _SECTION.findall((ROOT / "docs" / "limits.md").read_text())
-    cells = [cell.replace(" v2 ", " ") for cell in _LIMIT_CELL.findall(section)]
+    """The figures in the column "limit" of all tables. The names of the v2 API and of HTTP/2 are not figures."""
+    rows = "".join(_TABLE.findall((ROOT / "docs" / "limits.md").read_text()))
+    cells = [re.sub(r" v2 |HTTP/2", " ", cell) for cell in _LIMIT_CELL.findall(rows)]
     return [figure for cell in cells for figure in _FIGURE.finditer(cell)]
 
 

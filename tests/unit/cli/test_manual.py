@@ -1,28 +1,125 @@
-"""Man pages of all commands."""
+"""``tkv help`` shows the manual, and the messages of the programs point to it."""
 
 from __future__ import annotations
 
+import ast
 import re
-from pathlib import Path
+from types import SimpleNamespace
 
+import click
+from click.testing import CliRunner
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.clirunner import CliRunner
+from tests import ROOT
 from twistedkv.cli.main import COMMANDS, main
+from twistedkv.cli.manual import pages
+from twistedkv.cli.manual.formatting import formatted
+from twistedkv.cli.options import GLOBAL_OPTIONS
+
+_POINTER = re.compile(r"tkv help ([a-z][\w/-]*(?: [a-z][\w-]*)*)")
 
 
-class ManualTests(SynchronousTestCase):
-    def test_every_command_has_a_page(self) -> None:
-        """Subcommands have one, too, with examples and options."""
-        directory = Path(self.mktemp())
-        for name in ("twistedkvctl", "tkv"):  # which makes no difference; the second time replaces the first
-            result = CliRunner().invoke(main, ["manual", str(directory)], prog_name=name)
-            self.assertEqual(result.exit_code, 0, result.output)
-        pages = {path.stem: path.read_text() for path in directory.iterdir()}
-        self.assertGreaterEqual(pages.keys(), {"twistedkvctl", *(f"twistedkvctl-{name}" for name in COMMANDS)})
-        page = pages["twistedkvctl-snapshot-restore"]
-        for part in (".SH OPTIONS", "\\-\\-bump\\-revision", "tkv snapshot restore backup.db"):
-            self.assertIn(part, page)
-        self.assertEqual(pages["tkv-snapshot-restore"], page, "the short name leads there, too")
-        mentioned = {name for text in pages.values() for name in re.findall(r"\\fB([a-z-]+)\\fR\(1\)", text)}
-        self.assertLessEqual(mentioned, pages.keys(), "a page that is not there")
+def _messages():
+    """All strings in the package, except docstrings that users do not see."""
+    for path in (ROOT / "twistedkv").rglob("*.py"):
+        nodes = list(ast.walk(ast.parse(path.read_text())))
+        commands = [each for each in nodes if "cls=" in " ".join(map(ast.unparse, getattr(each, "decorator_list", [])))]
+        docstrings = {each.value for each in nodes if isinstance(each, ast.Expr)}
+        hidden = docstrings - {getattr(each.body[0], "value", None) for each in commands}
+        yield from (each.value for each in nodes if isinstance(getattr(each, "value", 0), str) and each not in hidden)
+
+
+class HelpTests(SynchronousTestCase):
+    def output(self, *words, status=0):
+        result = CliRunner().invoke(main, words, prog_name="tkv")
+        self.assertEqual(result.exit_code, status, f"{words}: {result.output}")
+        return result.output
+
+    def test_page(self):
+        """A page can also be named by its file, and is printed without its comments."""
+        text = self.output("help", "tutorial")
+        self.assertEqual(self.output("help", "docs/Tutorial.md"), text)
+        self.assertIn("tkv cluster", text)
+        self.assertNotIn("<!--", text)
+
+    def test_section(self):
+        """Words or an anchor select a section, which ends at the next one."""
+        text = self.output("help", "concepts", "Quorum")
+        self.assertEqual(re.findall(r"^#+ .*", text, re.MULTILINE), ["## Members and quorum"])
+        self.assertEqual(self.output("help", "concepts", "members-and-quorum"), text)
+
+    def test_beginning_of_a_word(self):
+        """It is enough, and the other sections that match are named."""
+        self.assertEqual(self.output("help", "concepts", "lease"), self.output("help", "concepts", "leases"))
+        self.assertIn("Restore on new machines", self.output("help", "backup", "restore").splitlines()[-1])
+
+    def test_reference(self):
+        self.assertEqual(self.output("help", "python", "Pairs"), self.output("help", "reference/python", "pairs"))
+
+    def test_unknown_section(self):
+        """The error lists the sections."""
+        self.assertIn("Compaction", self.output("help", "concepts", "unicorns", status=2))
+
+    def test_comments_in_code_are_no_headings(self):
+        titles = [each.title for name in pages.pages() for each in pages.sections(name) if each.text.startswith("# ")]
+        self.assertEqual(len(titles), len(pages.pages()))
+
+    def test_links_become_commands_that_work(self):
+        """Each link to another page becomes a command that finds its section."""
+        pointers = {
+            pointer
+            for name in pages.pages()
+            for pointer in re.findall(r"\(`tkv help (.*?)`\)", self.output("help", name))
+        }
+        self.assertGreater(len(pointers), 50)
+        for name, *words in map(str.split, pointers):
+            pages.find_sections(name, words)
+
+    def test_other_encoding(self):
+        """Characters that the terminal lacks are replaced."""
+        result = CliRunner(charset="latin-1").invoke(main, ["help", "tutorial"])
+        self.assertEqual(result.exit_code, 0)
+        self.assertIn("does not respond: ?", result.output)
+
+    def test_long_words_in_tables(self):
+        """They are broken, and not cut off."""
+        self.assertEqual(formatted(f"| a | b |\n| --- | --- |\n| {'x' * 300} | y |\n").count("x"), 300)
+
+    def test_code_can_be_copied(self):
+        """Its lines stay as they are, however long, between the text around them."""
+        code = f"if True:\n    print({'1, ' * 100})\n\n"
+        shown = click.unstyle(formatted(f"before\n\n```python\n{code}```\n\nafter"))
+        self.assertEqual([part.strip() for part in shown.split(f"\n{code}")], ["before", "after"])
+
+    def test_list(self):
+        """Without arguments, it lists the pages. None of them hides a command, or an abbreviation of one."""
+        listed = self.output("help").split()
+        self.assertLessEqual({"put", "tutorial", "reference/commands"}, set(listed))
+        self.assertEqual([name for name in pages.pages() for each in COMMANDS if each.startswith(name)], [])
+
+    def test_pager(self):
+        """On a terminal, the list goes to a pager only if it does not fit."""
+        paged, listed = [], self.output("help")
+        self.patch(click, "echo_via_pager", paged.append)
+        self.patch(pages, "is_rich", lambda: True)
+        self.patch(pages, "sys", SimpleNamespace(stdin=SimpleNamespace(isatty=lambda: True)))
+        for lines, expected in (("1000", (listed, [])), ("24", ("", [listed]))):
+            result = CliRunner(env={"LINES": lines}).invoke(main, ["help"], prog_name="tkv")
+            self.assertEqual((result.output, paged), expected)
+
+    def test_global_options_once(self):
+        """``tkv --help`` has all their names, but only ``tkv options`` explains them."""
+        short, long = self.output("--help"), self.output("options")
+        for option in GLOBAL_OPTIONS:
+            self.assertLessEqual({*option.opts, *option.secondary_opts}, set(short.replace(",", "").split()))
+            beginning = option.help[:25]  # the rest may be on another line
+            self.assertEqual((beginning in short, beginning in long), (False, True))
+
+    def test_messages(self):
+        """No message names a file that only a checkout has, and each ``tkv help`` in one works."""
+        text = "\n".join([*_messages(), (ROOT / "contrib" / "alerts.yml").read_text()])
+        self.assertEqual(re.findall(r"^[^#\n]*\bdocs/[\w-]+\.md", text, re.MULTILINE), [])
+        pointers = set(_POINTER.findall(text))
+        self.assertGreater(len(pointers), 10)
+        for pointer in pointers:
+            self.output("help", *pointer.split())

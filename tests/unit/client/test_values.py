@@ -70,8 +70,8 @@ class ValueTests(MemoryClusterCase):
         """An update that may have been written is not applied again."""
         unary = self.kv.channel.unary
 
-        async def lose_answer(method: Any, request: Any) -> Any:
-            response = await unary(method, request)
+        async def lose_answer(method: Any, request: Any, **options: Any) -> Any:
+            response = await unary(method, request, **options)
             if method is TXN:
                 raise RPCError(Code.UNAVAILABLE, "lost")
             return response

@@ -14,12 +14,14 @@ from tests.support.pki import ensure_certificates
 from tests.support.portcase import PortCase
 from tests.support.revocation import revocation_list
 from twistedkv.api.http.site import HTTPSite
+from twistedkv.fairness import MEMBER
 from twistedkv.protocols.http2.limits import WINDOW_S
 from twistedkv.protocols.httpserver import HTTP1Server
 from twistedkv.protocols.port import (
     PREFACE,
     SILENCE_TIMEOUT_S,
     STOP_TIMEOUT_S,
+    HTTPPort,
 )
 from twistedkv.protocols.porttimers import KEEPALIVE_TICK_S, TICK_S
 from twistedkv.protocols.rpc import Peer
@@ -43,7 +45,24 @@ class OpeningTests(PortCase):
         self.say(self.connect(), PREFACE + b"frames")
         self.assertEqual(self.grpc[0].received, PREFACE + b"frames")
         self.assertEqual(self.client.received, b"<settings>" + PREFACE + b"frames")
-        self.assertEqual(self.grpc[0].peer, Peer("192.0.2.7", 4711, None, False))
+        self.assertEqual(self.grpc[0].peer[:4], ("192.0.2.7", 4711, None, False))
+
+    def test_a_second_client_shares_the_member(self) -> None:
+        """More connections of the same client do not, whichever protocol they use."""
+        crowd = self.write_batch.slicer.crowd
+        self.say(self.connect(), PREFACE)
+        self.say(self.connect(), b"GET / HTTP/1.1\r\n\r\n")
+        self.assertFalse(crowd.is_shared)
+        wire = self.connect()
+        self.say(wire, PREFACE)
+        self.grpc[-1].peer.sender.identify("ann")
+        self.say(wire, b"frames")
+        self.assertTrue(crowd.is_shared)
+
+    def test_members_are_no_clients(self) -> None:
+        self.port = HTTPPort(self.reactor, None, self.make_http1, self.write_batch)
+        self.say(self.connect(), b"GET / HTTP/1.1\r\n\r\n")
+        self.assertEqual(self.write_batch.slicer.crowd.last, MEMBER)
 
     def test_preface_may_be_cut_anywhere(self) -> None:
         """Both protocols are detected even if the first bytes arrive in pieces."""
@@ -124,7 +143,8 @@ class TLSPortTests(PortCase):
         """With TLS, gRPC knows the common name of the client's certificate."""
         self.tls_say(self.tls_connect("h2"), PREFACE)
         peer = self.grpc[0].peer
-        self.assertEqual(peer._replace(certificate=b""), Peer("192.0.2.7", 4711, "twistedkv-client", True))
+        self.assertEqual(peer[:6], ("192.0.2.7", 4711, "twistedkv-client", True, "", False))
+        self.assertEqual(peer.sender.client, "certificate twistedkv-client")
         self.assertIn(b"twistedkv-client", peer.certificate)
         self.assertEqual(self.client.received, b"<settings>" + PREFACE)
 

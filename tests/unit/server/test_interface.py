@@ -92,7 +92,9 @@ class SeamTests(MemberCase):
         self.clock.advance(0)
         told: list[int] = []
         backend.error = BackendError("the disk is gone")
-        member.requests.hub.recent.drop_taken(member.state.applier.store.revision + 1)  # what is in memory would do
+        member.requests.hub.shared.recent.drop_taken(
+            member.state.applier.store.revision + 1
+        )  # what is in memory would do
         member.requests.hub.observe(b"k", b"", 2, lambda revision, _: told.append(revision))
         self.clock.pump([0.1] * 20)
         self.assertEqual((told, self.failures), ([], []))
@@ -107,7 +109,7 @@ class SeamTests(MemberCase):
         self.station.put(b"k")
         self.clock.advance(0)
         backend.error = RuntimeError("a mistake")
-        member.requests.hub.recent.drop_taken(member.state.applier.store.revision + 1)
+        member.requests.hub.shared.recent.drop_taken(member.state.applier.store.revision + 1)
         member.requests.hub.observe(b"k", b"", 2, lambda *_: None)
         self.clock.pump([0.1] * 5)
         self.assertEqual([type(each) for each in self.failures], [RuntimeError])

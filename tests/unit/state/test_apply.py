@@ -25,6 +25,7 @@ from twistedkv.errors import (
     UserEmptyError,
 )
 from twistedkv.pb.etcdserver_pb2 import Request
+from twistedkv.pb.quotas_pb2 import Quota, SetQuotaRequest
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest, RequestHeader
 from twistedkv.pb.raft_pb2 import ConfChange, ConfChangeAddNode, ConfChangeRemoveNode, ConfChangeUpdateNode
 from twistedkv.pb.rpc_pb2 import (
@@ -52,8 +53,9 @@ from twistedkv.raft.messages import ConfState, SnapshotMeta
 from twistedkv.state.apply import CLUSTER_VERSION, DOWNGRADE, Alarms, Applier, Loaded
 from twistedkv.state.auth.store import AuthStore
 from twistedkv.state.cluster.downgrade import Downgrade
-from twistedkv.state.cluster.levels import NewerClusterError, level_entry
+from twistedkv.state.cluster.levels import QUOTAS, NewerClusterError, level_entry
 from twistedkv.state.cluster.members import MemberInfo, Membership, bootstrap_changes
+from twistedkv.state.cluster.quotas import Quotas, key_of, quota_entry
 from twistedkv.state.cluster.register import Register
 from twistedkv.state.lease import Lessor
 from twistedkv.state.operations import Transaction
@@ -275,7 +277,7 @@ class LoadedTests(SynchronousTestCase):
         tree.set("/1/k", False, "v")
         auth = AuthStore(store.record, {b"authEnabled": b"\1"})
         cluster = Membership({10: MEMBER}), "3.7.0", Downgrade("3.6.0", True)
-        return Loaded(store, Lessor(), alarms, *cluster, tree, auth, feature_level, Register(), meta, 0)
+        return Loaded(store, Lessor(), alarms, *cluster, tree, auth, feature_level, Register(), Quotas(), meta, 0)
 
     def test_marks(self) -> None:
         """The marks have defaults, because a new database has none."""
@@ -314,6 +316,26 @@ class LoadedTests(SynchronousTestCase):
         self.assertEqual(
             (applier.feature_level, applier.series, applier.store.batch.records), (2, self.SERIES, records)
         )
+
+    def test_quotas_after_a_snapshot(self) -> None:
+        """Ours replaces the quotas. One of etcd has none or outdated ones, so the member keeps and records its own."""
+        own, other = Quota(prefix=b"own", keys=1), Quota(prefix=b"other", keys=2)
+        for meta, level, expected in (
+            ({b"series": self.SERIES.encode()}, QUOTAS, other),
+            ({}, QUOTAS, own),
+            ({}, 1, own),
+        ):
+            applier = new_applier()
+            applier.apply(level_entry(QUOTAS, self.SERIES))
+            applier.apply(InternalRaftRequest(auth_user_add={"name": "missing in the snapshot"}))
+            for quota in (own, Quota(user="missing in the snapshot", reads=1)):
+                applier.apply(quota_entry(SetQuotaRequest(quota=quota)))
+            self.assertEqual(len(applier.quotas), 2)
+            stored = {key_of(other): other.SerializeToString()} if level == QUOTAS else {}
+            applier.restore(self.loaded(meta, level)._replace(quotas=Quotas(stored)))
+            stored |= {key: value for (_, key), value in applier.store.batch.records.items()}
+            restarted = Quotas({key: value for key, value in stored.items() if value is not None})
+            self.assertEqual((applier.quotas.all(), restarted.all()), ([expected], [expected]))
 
 
 class AlarmTests(SynchronousTestCase):

@@ -37,6 +37,19 @@ class KeySetTests(SynchronousTestCase):
         """A single key is covered exactly if one of the ranges has it."""
         self.assertEqual(KeySet(granted).covers(key, b""), any(_matches(key, *each) for each in granted))
 
+    @examples()
+    @given(st.lists(_RANGE, max_size=4), _RANGE)
+    def test_overlap_and_subtract(self, present: list[tuple[bytes, bytes]], new: tuple[bytes, bytes]) -> None:
+        """A range overlaps if it has a key of the set. One that does not can be added and taken out again."""
+        ranges, (start, end) = KeySet(present), new
+        before = [key for key in _KEYS if ranges.covers(key, b"")]
+        overlaps = ranges.overlaps(start, None if end == b"\0" else end or start + b"\0")
+        self.assertEqual(overlaps, any(_matches(key, *new) for key in before))
+        if not overlaps:
+            ranges.update(KeySet([new]))
+            ranges.subtract(KeySet([new]))
+            self.assertEqual([key for key in _KEYS if ranges.covers(key, b"")], before)
+
     def test_ranges_are_merged(self) -> None:
         """[a, c) and [c, e) cover [a, e); a gap is not covered."""
         ranges = KeySet([(b"c", b"e"), (b"a", b"c")])

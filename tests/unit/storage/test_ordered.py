@@ -1,4 +1,4 @@
-"""The base class for backends on ordered databases, tested with the plugin that ``docs/plugins.md`` builds.
+"""The base class for backends on ordered databases, tested with the plugin in ``contrib/plugins/lmdb``.
 
 :mod:`tests.system.process.test_plugins` runs the contract on that plugin.
 """
@@ -10,7 +10,7 @@ from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.pluginpage import MODULE, write_files
+from tests.support.pluginpage import copy_plugin
 from tests.unit.storage.reference import ReferenceCase
 from twistedkv.storage.backend import Backend, BackendError, Batch, Bucket
 from twistedkv.storage.contract import EVERYTHING, put
@@ -20,11 +20,11 @@ class LMDBPlugin:
     """A mixin that provides the plugin's module."""
 
     def setUp(self) -> None:
-        """Save the module and import it."""
+        """Copy the module and import it."""
         assert isinstance(self, SynchronousTestCase)
         directory = Path(self.mktemp()).absolute()
-        write_files(directory)
-        spec = spec_from_file_location(MODULE, directory / f"{MODULE}.py")
+        copy_plugin("lmdb", directory)
+        spec = spec_from_file_location("twistedkv_lmdb", directory / "twistedkv_lmdb.py")
         assert spec is not None
         assert spec.loader is not None
         self.module = module_from_spec(spec)

@@ -8,9 +8,10 @@ Source: etcd 3.7 ``server/etcdserver/api/etcdhttp/{health,metrics,version}.go``.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from typing import Final
 
+from prometheus_client.metrics_core import Metric
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
@@ -72,9 +73,17 @@ class Endpoints:
         member: the member to report on.
         exposition: returns the text of ``/metrics``.
         observer: counts health checks.
+        more_metrics: returns metrics that take several turns to collect, which are passed to ``exposition``.
     """
 
-    def __init__(self, member: MemberHealth, exposition: Callable[[], bytes], observer: Metrics) -> None:
+    def __init__(
+        self,
+        member: MemberHealth,
+        exposition: Callable[..., bytes],
+        observer: Metrics,
+        more_metrics: Callable[[], Awaitable[Iterable[Metric]]] | None = None,
+    ) -> None:
+        self._more_metrics = more_metrics
         self._member = member
         self._exposition = exposition
         self._observer = observer
@@ -92,7 +101,9 @@ class Endpoints:
         """Answer one request."""
         match path:
             case "/metrics":
-                return Answer(200, METRICS_TEXT, self._exposition())
+                if self._more_metrics is None:
+                    return Answer(200, METRICS_TEXT, self._exposition())
+                return Answer(200, METRICS_TEXT, self._exposition(await self._more_metrics()))
             case "/version":
                 if method != "GET":
                     return NO_METHOD_HERE

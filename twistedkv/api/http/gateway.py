@@ -28,7 +28,7 @@ from twisted.python.failure import Failure
 
 from twistedkv.api.http.jsonpb import from_json, stream_from_json, to_json
 from twistedkv.api.http.jsonslices import from_json_in_steps, has_many_items, slice_bytes, to_json_parts
-from twistedkv.errors import Code, RPCError
+from twistedkv.errors import Code, RateLimitedError, RPCError
 from twistedkv.gocompat.jsonparse import JSONError
 from twistedkv.gocompat.jsontext import go_string
 from twistedkv.pb.methods import Kind
@@ -265,7 +265,7 @@ class GatewayCall(Call):
             self._outlet.write(_error_line(code, text))
             self._outlet.end()
         elif self.method.kind is not Kind.UNARY and self.method.kind is not Kind.CLIENT_STREAM:
-            self._outlet.respond(Answer(HTTP_STATUS[code].value, JSON, _error_line(code, text)))
+            self._outlet.respond(Answer(HTTP_STATUS[code].value, _fields_of(code, text), _error_line(code, text)))
         else:
             self._outlet.respond(error_answer(code, text))
 
@@ -308,7 +308,7 @@ class GatewayCall(Call):
             return
         self._feeding = True
         if self._feed_one() and self._feed_one():  # a single request, such as a keepalive, waits for no other work
-            self._gateway.slicer.run(self._feed_rest()).addErrback(self._broke)
+            self._gateway.slicer.run(self._feed_rest(), self.client).addErrback(self._broke)
         else:
             self._feeding = False
 
@@ -357,7 +357,7 @@ class GatewayCall(Call):
     # --- large messages ----------------------------------------------------------------------------------------------
 
     def _run(self, steps: Steps[None]) -> None:
-        work = self._gateway.slicer.run(steps)
+        work = self._gateway.slicer.run(steps, self.client)
         if not work.called:
             self._work = work
             work.addCallback(lambda _: self._has_room())
@@ -463,11 +463,17 @@ def request_head(path: str, headers: Iterable[tuple[str, str]]) -> Head:
     return Head.of(path, metadata, timeout_s)
 
 
+def _fields_of(code: int, text: str) -> Fields:
+    """No limit above 0 lets a user wait for longer than a second."""
+    is_rate = code == Code.RESOURCE_EXHAUSTED and text.startswith(RateLimitedError.text)
+    return Fields([*JSON.pairs, (b"Retry-After", b"1")]) if is_rate else JSON
+
+
 def error_answer(code: int, text: str) -> Answer:
     """The response to a call that failed, if its method does not return a stream. etcd 3.7 has no ``error``."""
     quoted = go_string(text)
     body = f'{{"error":{quoted},"code":{int(code)},"message":{quoted}}}'
-    fields = JSON
+    fields = _fields_of(code, text)
     if code == Code.UNAUTHENTICATED:
         fields = Fields([*JSON.pairs, (b"Www-Authenticate", " ".join(text.split()).encode("latin-1", "replace"))])
     return Answer(HTTP_STATUS[code].value, fields, body.encode("utf-8"))

@@ -220,6 +220,8 @@ def _scalar_writer(descriptor: FieldDescriptor) -> tuple[Callable[..., str], boo
             return str, True
         case FieldDescriptor.CPPTYPE_INT32 | FieldDescriptor.CPPTYPE_UINT32:
             return str, False
+        case FieldDescriptor.CPPTYPE_DOUBLE:  # only the rates in responses of Quotas, which are finite
+            return repr, False
         case FieldDescriptor.CPPTYPE_BOOL:
             return lambda value: "true" if value else "false", False
         case FieldDescriptor.CPPTYPE_ENUM:

@@ -7,6 +7,7 @@ from dataclasses import replace
 
 from twistedkv.api.access import AccessControl
 from twistedkv.api.interceptor import LEADERLESS_TIMEOUTS
+from twistedkv.api.quotas.users import UserLimits
 from twistedkv.api.rest.directories import Directories
 from twistedkv.api.rest.exchange import Services
 from twistedkv.api.rest.keys import Keys
@@ -40,6 +41,7 @@ class RestAPI:
         observer: CallObserver,
         access: AccessControl,
         passwords: Passwords,
+        users: UserLimits,
         log_failure: LogFailure,
     ) -> None:
         applier, config, clock = member.state.applier, member.config, member.reactor
@@ -55,6 +57,7 @@ class RestAPI:
             has_leader=lambda: member.has_usable_leader,
             leaderless_s=LEADERLESS_TIMEOUTS * config.election_timeout_ms / 1000,
             log_failure=log_failure,
+            count_watches=users.count_watches,
         )
         leases = Leases(lessor=applier.lessor, new_id=member.requests.ids.next_lease)
         resources = Resources(

@@ -1,7 +1,7 @@
 """Runs the coroutine that answers one request, and makes its calls to the services in the name of the client.
 
 The coroutine awaits only the methods of its :class:`Exchange`, which resumes it directly. That costs less CPU time
-than a Deferred for each request and each call; see docs/design.md.
+than a Deferred for each request and each call; see DESIGN.md.
 """
 
 from __future__ import annotations
@@ -18,12 +18,14 @@ from twistedkv.api.rest.problems import Kind, Problem, problem_of, quoted
 from twistedkv.api.rest.requests import Headers, Request
 from twistedkv.api.v2.access import Credentials
 from twistedkv.errors import AuthFailedError, Code, KVError, OldAuthRevisionError, RPCError, UserEmptyError
-from twistedkv.pb.methods import AUTHENTICATE, RANGE, Method, Q, R
+from twistedkv.fairness import Client, client_of
+from twistedkv.pb.methods import AUTHENTICATE, LEASE_KEEP_ALIVE, RANGE, Method, Q, R
 from twistedkv.pb.rpc_pb2 import AuthenticateRequest, RangeRequest
 from twistedkv.protocols.http import Answer, Outlet
-from twistedkv.protocols.rpc import NEEDS_LEADER, Call, CallObserver, Head, Login, MethodTable, Peer
+from twistedkv.protocols.rpc import NEEDS_LEADER, Call, CallObserver, Cost, Head, Login, MethodTable, Peer
 from twistedkv.protocols.status import LogFailure, for_client
 from twistedkv.server.auth.passwords import Passwords
+from twistedkv.state.auth.caller import NOBODY
 from twistedkv.state.auth.store import AuthStore
 
 T = TypeVar("T")
@@ -66,7 +68,9 @@ class Exchange:
     """
 
     __slots__ = (
+        "_caller",
         "_is_change",
+        "_is_counted",
         "_name",
         "_work",
         "headers",
@@ -91,6 +95,18 @@ class Exchange:
         self.is_over = False
         self._is_change = is_change
         self._work: Work | None = None  # while it waits
+        self._is_counted = False  # for the rates of its user; later calls are free, so none is refused halfway
+        self._caller = NOBODY  # of the last call that has succeeded
+
+    @property
+    def client(self) -> Client:
+        """Whose turns the work for this request takes. Its user is known after its first call."""
+        return client_of(self._caller.user or self.peer.user, self.peer.common_name, self.peer.host)
+
+    @property
+    def user(self) -> str:
+        """Whom the first call has identified; empty while authentication is disabled."""
+        return self._caller.user
 
     def run(self, work: Work) -> None:
         """Run ``work`` until it has to wait, and send its response or its error when it ends."""
@@ -149,27 +165,37 @@ class Exchange:
 
     # --- what the work may await -------------------------------------------------------------------
 
-    async def ask(self, method: Method[Q, R], request: Q) -> R:
+    async def ask(self, method: Method[Q, R], request: Q, *, is_free: bool = False) -> R:
         """Call a method, and return its response. Raises its KVError."""
-        return method.response.FromString((await self.call(method, request.SerializeToString())).response)
+        call = await self.call(method, request.SerializeToString(), is_free=is_free)
+        return method.response.FromString(call.response)
 
-    async def call(self, method: Method[Any, Any], message: bytes) -> ServiceCall:
+    async def call(self, method: Method[Any, Any], message: bytes, *, is_free: bool = False) -> ServiceCall:
         """Call a method with an encoded request, and return the call when it has succeeded. Raises its KVError.
 
         The work goes on at once. So after a put, it sees the store as that put has left it.
+
+        Args:
+            is_free: this call does not count for the rates of the user, but a later one may.
         """
         attempts = _ATTEMPTS
+        if is_free or self._is_counted or method is AUTHENTICATE or method is LEASE_KEEP_ALIVE:
+            cost = Cost.NOTHING
+        else:
+            self._is_counted = True
+            cost = Cost.WRITE if self._is_change else Cost.OF_METHOD
         while True:
             given, was_enabled = self.headers.login, self.services.auth.enabled
             credentials: str | Login = self.headers.token
             if given is not None and was_enabled and method is not AUTHENTICATE:
                 credentials = await self._log_in(given)
-            call = ServiceCall(self, Head(method.path, NEEDS_LEADER, None, credentials), message)
+            call = ServiceCall(self, Head(method.path, NEEDS_LEADER, None, credentials), message, cost)
             call.start()
             while not call.done:
                 self.on_cancel = call.cancel
                 await _suspended()
             if call.error is None:
+                self._caller = call.caller
                 return call
             attempts -= 1
             was_just_enabled = not was_enabled and isinstance(call.error, UserEmptyError)
@@ -228,12 +254,13 @@ class ServiceCall(Call):
         error: when it has failed.
     """
 
-    __slots__ = ("error", "exchange", "has_response", "parts")
+    __slots__ = ("cost", "error", "exchange", "has_response", "parts")
 
-    def __init__(self, exchange: Exchange, head: Head, message: bytes) -> None:
+    def __init__(self, exchange: Exchange, head: Head, message: bytes, cost: Cost = Cost.NOTHING) -> None:
         table = exchange.services.table
         super().__init__(table.find(head) or table.by_path[head.path], head, exchange.peer, message)
         self.exchange = exchange
+        self.cost = cost
         self.parts: Sequence[bytes] = ()
         self.error: BaseException | None = None
         self.has_response = True  # whether the exchange's response counts as the memory of this call

@@ -130,7 +130,9 @@ class Keys:
     async def _put_expiring(self, exchange: Exchange, request: Request, value: bytes) -> Answer:
         """Write a key with a TTL. If it has its own lease already, that is renewed, and an equal value not written."""
         key, ttl_s, leases = request.name, request.ttl_s, self.leases
-        current, revision = await self._current(exchange, key)
+        # As a keepalive is, a heartbeat is never refused for its user's rate: the key would expire.
+        may_be_heartbeat = leases.is_own(key, self._lease_of(key))
+        current, revision = await self._current(exchange, key, is_free=may_be_heartbeat)
         request.conditions.check_change(_tag_of(current))  # so that those who wait for a lock write nothing
         if await leases.renew(exchange, key, current.lease, ttl_s):
             if current.value == value:
@@ -175,9 +177,9 @@ class Keys:
         response = await exchange.ask(TXN, txn)
         return _Outcome(response.succeeded, _pair_of(response.responses[0].response_range), response.header.revision)
 
-    async def _current(self, exchange: Exchange, key: bytes) -> tuple[KeyValue, int]:
+    async def _current(self, exchange: Exchange, key: bytes, *, is_free: bool = False) -> tuple[KeyValue, int]:
         """The key's pair, which is empty if it does not exist, and the store's revision."""
-        response = await exchange.ask(RANGE, pb.RangeRequest(key=key))
+        response = await exchange.ask(RANGE, pb.RangeRequest(key=key), is_free=is_free)
         return _pair_of(response), response.header.revision
 
     def _lease_of(self, key: bytes) -> int:

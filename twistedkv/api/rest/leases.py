@@ -43,13 +43,13 @@ class Leases:
 
     async def renew(self, exchange: Exchange, key: bytes, lease_id: int, ttl_s: int) -> bool:
         """Renew a lease if it is the key's own, and has this TTL. Returns whether it was renewed."""
-        if not self._is_own(key, lease_id) or self.lessor.get(lease_id).ttl_s != self.granted_s(ttl_s):
+        if not self.is_own(key, lease_id) or self.lessor.get(lease_id).ttl_s != self.granted_s(ttl_s):
             return False
         return (await exchange.ask(LEASE_KEEP_ALIVE, pb.LeaseKeepAliveRequest(ID=lease_id))).TTL > 0
 
     async def release(self, exchange: Exchange, key: bytes, lease_id: int) -> None:
         """Revoke a lease that a key has left, if it was the key's own. If that fails, the lease expires by itself."""
-        if self._is_own(key, lease_id) and not self.lessor.get(lease_id).keys:
+        if self.is_own(key, lease_id) and not self.lessor.get(lease_id).keys:
             with suppress(KVError):
                 await exchange.ask(LEASE_REVOKE, pb.LeaseRevokeRequest(ID=lease_id))
 
@@ -57,5 +57,6 @@ class Leases:
         """The time that a lease has left, rounded down. Only the leader knows it."""
         return max((await exchange.ask(LEASE_TIME_TO_LIVE, pb.LeaseTimeToLiveRequest(ID=lease_id))).TTL, 0)
 
-    def _is_own(self, key: bytes, lease_id: int) -> bool:
+    def is_own(self, key: bytes, lease_id: int) -> bool:
+        """Whether a lease exists, and was granted for this key."""
         return lease_id in self.lessor and is_own_lease(key, lease_id)

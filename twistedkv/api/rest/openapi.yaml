@@ -39,6 +39,7 @@ shared:
     "429": {$ref: "#/components/responses/TooManyRequests"}
     "500": {$ref: "#/components/responses/InternalError"}
     "503": {$ref: "#/components/responses/Unavailable"}
+    "507": {$ref: "#/components/responses/NoSpace"}
   - &errors-of-reads
     <<: *errors
     "409": {$ref: "#/components/responses/FutureRevision"}
@@ -49,7 +50,6 @@ shared:
     <<: *errors
     "413": {$ref: "#/components/responses/TooLarge"}
     "415": {$ref: "#/components/responses/UnsupportedEncoding"}
-    "507": {$ref: "#/components/responses/NoSpace"}
   - &errors-of-head  # without content, which generated clients would try to parse
     "400": {description: The request is malformed.}
     "401": {description: The credentials are missing or wrong., headers: *challenge}
@@ -58,9 +58,10 @@ shared:
     "410": {description: The revision or the time is no longer in the history.}
     "412": {description: "`If-Match` does not hold.", headers: *etag}
     "422": {description: "The request has more than one of `rev`, `at` and `wait`."}
-    "429": {description: The member is overloaded., headers: *retry-after}
+    "429": {description: "The member is overloaded, or the user is beyond its rate.", headers: *retry-after}
     "500": {description: The member has failed.}
     "503": {description: The member cannot answer now., headers: *retry-after}
+    "507": {description: The user has reached a quota.}
 
   - &options
     tags: [meta]
@@ -149,7 +150,7 @@ shared:
     parameters: *parameters-of-directory
     responses:
       <<: *errors-of-head
-      "200": {description: The header fields of the page., headers: *page-fields}
+      "200": {description: The page is not sent., headers: *page-fields}
       "304": {$ref: "#/components/responses/DirectoryNotModified"}
   - &delete-directory
     tags: [directories]
@@ -189,13 +190,14 @@ info:
   version: ""  # the member fills in its own
   summary: Read, write and watch the keys of a twistedkv cluster over plain HTTP.
   description: |
-    These are the keys of etcd's v3 API, with the same users, permissions and limits. Each member serves this API on
-    its client port.
+    Each member serves this API on its client port. It has the same keys, users, permissions and limits as `tkv` and
+    the gRPC API.
 
     **Names.** Keys and values are bytes. The path after `/kv/` is percent-decoded once, and is never normalised. A path
     that ends with a slash is a directory, and any other is a key. Clients and proxies change some paths, such as those
     with `..`, so `/kv?key=` and `/kv/?prefix=` can name any key and any directory. In JSON, bytes that are not UTF-8
-    are in Base64, under a name that ends with `_base64`.
+    are in Base64, under a name that ends with `_base64`. Over HTTP/1.1, the request line and the header fields can have
+    16 KiB together, so send longer keys by `/txn`.
 
     **Errors** are problem details (RFC 9457) with a `code` for programs. An unknown or repeated parameter gets 400. A
     method that is not listed gets 405 with `Allow` and the code `method-not-allowed`.
@@ -406,7 +408,7 @@ components:
       name: recursive
       in: query
       required: true
-      description: Confirms that all keys below the directory are meant. `?recursive` is true.
+      description: In a DELETE, confirms that all keys below the directory are meant. `?recursive` is true.
       allowEmptyValue: true
       schema: {type: boolean, enum: [true]}
     limit:
@@ -453,8 +455,9 @@ components:
       in: query
       description: >-
         The key expires after this time: a number of seconds, or a duration such as `30s` or `1h30m`. It is rounded up
-        to whole seconds and to the member's minimum. Repeat the request to renew it; if the value is the same, that
-        makes no revision and wakes no watcher. A PUT without `ttl` makes the key permanent.
+        to whole seconds and to the member's minimum, which is one and a half election timeouts, or 2 s by default.
+        Repeat the request to renew it; if the value is the same, that makes no revision and wakes no watcher.
+        A PUT without `ttl` makes the key permanent.
       schema:
         anyOf:
           - {type: integer, format: int64, minimum: 1, maximum: 9000000000}
@@ -503,7 +506,9 @@ components:
       description: The seconds until the key expires, if it does. Not in reads of the past, nor in a long poll's 304.
       schema: {type: integer, format: int64, minimum: 0}
     KV-Lease:
-      description: The lease with which the key expires. It comes with `KV-TTL`.
+      description: >-
+        The lease with which the key expires. It comes with `KV-TTL`. Each key with a `ttl` has a lease of its own,
+        which is revoked when a request for that key deletes or replaces it. Otherwise the lease stays until it expires.
       schema: {$ref: "#/components/schemas/LeaseID"}
     Link:
       description: The next page, of the same revision (RFC 8288). The last page has no link.
@@ -527,7 +532,7 @@ components:
 
   responses:
     Value:
-      description: The value, as `text/plain` if it is UTF-8. A stream has none of these header fields.
+      description: The value, as `text/plain` if it is UTF-8. A stream lacks the header fields.
       headers: *key-fields
       content:
         application/octet-stream:  # first, because some generators use only the first type
@@ -538,7 +543,7 @@ components:
         text/event-stream: &events
           schema: {$ref: "#/components/schemas/EventStream"}
     Page:
-      description: A page of the directory. A stream has none of these header fields.
+      description: A page of the directory. A stream lacks the header fields.
       headers: *page-fields
       content:
         application/json:
@@ -584,6 +589,9 @@ components:
       description: "`not-found`: the key does not exist."
       headers: {<<: [*etag, *revision]}
       content: *problem
+    MethodNotAllowed:  # no operation refers to it, because it is the response to the methods that are not listed
+      description: "`method-not-allowed`: the path does not take the method. `curl -d` without `-X PUT` sends a POST."
+      content: *problem
     FutureRevision:
       description: "`future-revision`: `rev` or `at` is in the future."
       content: *problem
@@ -610,7 +618,9 @@ components:
         twice, or puts and deletes it.
       content: *problem
     TooManyRequests:
-      description: "`too-many-requests`: the member has too many requests, long polls or streams."
+      description: >-
+        `too-many-requests`: the member has too many requests, long polls or streams.
+        `rate-limited`: the user makes more writes or reads in a second than its quota allows.
       headers: *retry-after
       content: *problem
     InternalError:
@@ -618,12 +628,14 @@ components:
       content: *problem
     Unavailable:
       description: >-
-        `unavailable`: the member cannot answer now, for example because it has no leader.
+        `unavailable`: the member cannot answer now, for example because it has no leader or is a standby.
         `outcome-unknown`: the change may or may not be made, so read the keys before you repeat it.
       headers: *retry-after
       content: *problem
     NoSpace:
-      description: "`no-space`: the database has reached its quota."
+      description: >-
+        `no-space`: the database has reached its quota.
+        `quota-exceeded`: a prefix has no room for the change, or the user may have no more leases or watches.
       content: *problem
 
   schemas:
@@ -662,7 +674,9 @@ components:
       pattern: '^((W/)?"[^"]*"|[^\s",]*)([ \t]*,[ \t]*((W/)?"[^"]*"|[^\s",]*)){0,31}$'
 
     Entry:
-      description: A key with its value. It has `lease` if it expires.
+      description: >-
+        A key with its value, the revisions of its last change and of its creation, and the number of its writes since
+        then. It has `lease` if it expires.
       type: object
       properties: *entry-members
       required: [mod_revision, create_revision, version]
@@ -676,6 +690,7 @@ components:
       allOf:
         - oneOf: [{required: [prefix]}, {required: [prefix_base64]}]
     Page:
+      description: One page of a directory.
       type: object
       properties:
         keys: {type: array, items: {$ref: "#/components/schemas/Entry"}}
@@ -683,6 +698,7 @@ components:
         more: {type: boolean, description: Whether `Link` leads to another page.}
       required: [keys, folders, more]
     Deletion:
+      description: The result of deleting a directory.
       type: object
       properties:
         deleted: &deleted {type: integer, format: int64, minimum: 0, description: The number of deleted keys.}
@@ -793,7 +809,7 @@ components:
           put: "#/components/schemas/PutResult"
           delete: "#/components/schemas/DeleteResult"
     GetResult:
-      description: If the key exists, this also has the members of an `Entry`.
+      description: If the key exists, this also has the fields of an `Entry`.
       type: object
       properties:
         op: {type: string, const: get}
@@ -890,7 +906,9 @@ components:
         - unsupported-encoding
         - contradictory
         - too-many-requests
+        - rate-limited
         - internal-error
         - unavailable
         - outcome-unknown
         - no-space
+        - quota-exceeded

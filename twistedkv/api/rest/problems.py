@@ -13,7 +13,7 @@ from twistedkv import errors
 from twistedkv.errors import Code, KVError
 from twistedkv.protocols.http import Answer, Fields
 
-RETRY_AFTER_S: Final = 1  # an election takes about as long
+RETRY_AFTER_S: Final = 1  # an election takes about as long, and no user waits longer for its next request
 
 _MAX_QUOTED: Final = 100  # characters of a client's text in a message
 _TITLES: Final = {413: "Content Too Large", 422: "Unprocessable Content"}  # Python before 3.13 has older ones
@@ -36,10 +36,12 @@ class Kind(Enum):
     UNSUPPORTED_ENCODING = ("unsupported-encoding", 415)
     CONTRADICTORY = ("contradictory", 422)
     TOO_MANY_REQUESTS = ("too-many-requests", 429)
+    RATE_LIMITED = ("rate-limited", 429)
     INTERNAL_ERROR = ("internal-error", 500)
     UNAVAILABLE = ("unavailable", 503)
     OUTCOME_UNKNOWN = ("outcome-unknown", 503)
     NO_SPACE = ("no-space", 507)
+    QUOTA_EXCEEDED = ("quota-exceeded", 507)
 
     def __init__(self, code: str, status: int) -> None:
         self.code = code
@@ -158,6 +160,11 @@ def problem_of(error: KVError, *, is_change: bool) -> Problem:
     explanation = _EXPLANATIONS.get(type(error))
     if explanation is not None:
         return Problem(*explanation)
+    if isinstance(error, errors.RateLimitedError):
+        return Problem(Kind.RATE_LIMITED, f"The request was not carried out: {error.reason}. Try again in a moment.")
+    if isinstance(error, errors.QuotaExceededError):
+        detail = f"The request was not carried out: {error.reason}. An administrator changes limits with tkv quota set."
+        return Problem(Kind.QUOTA_EXCEEDED, detail)
     cause = error.text.removeprefix("etcdserver: ").removeprefix("twistedkv: ")
     if is_change and isinstance(error, _UNCERTAIN):
         detail = f"The change may or may not be made: {cause}. Read the keys before you repeat it."

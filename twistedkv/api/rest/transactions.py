@@ -54,7 +54,7 @@ class Transactions:
         encode = partial(self._encode, exchange, message)
         steps = self.memory.run(exchange.take_over(call), lambda: size_bytes, encode)
         try:
-            return await exchange.wait_for(self.slicer.run(steps))
+            return await exchange.wait_for(self.slicer.run(steps, call.client))
         except KVError as error:
             raise results_lost(error.text.removeprefix("twistedkv: ")) from None
 

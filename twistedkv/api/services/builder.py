@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable
 from functools import partial
 
 from twistedkv.api.access import AccessControl, Identify
+from twistedkv.api.quotas.builder import MemberQuotas
 from twistedkv.api.services.auth import AuthService, DeleteUser
 from twistedkv.api.services.cluster import ClusterService
 from twistedkv.api.services.coordination.election import election_methods
@@ -57,7 +58,7 @@ def reader_of(member: Member, identify: Identify) -> Reader:
 
 
 def key_methods(
-    member: Member, identify: Identify, max_txn_ops: int, on_denied: OnDenied | None = None
+    member: Member, identify: Identify, max_txn_ops: int, quotas: MemberQuotas, on_denied: OnDenied | None = None
 ) -> list[ServerMethod]:
     """The methods for keys, leases, watches, locks and elections."""
     applier, requests, headers = member.state.applier, member.requests, response_headers(member)
@@ -65,6 +66,7 @@ def key_methods(
         applier=applier,
         header=member.cluster.header,
         node=member.wal.node,
+        prefixes=quotas.prefixes,
         proposer=requests.proposer,
         quota=requests.quota,
         reader=reader_of(member, identify),
@@ -85,7 +87,7 @@ def key_methods(
         identify=identify,
         slicer=member.host.slicer,
     )
-    watch = WatchService(requests.hub, applier.auth, identify, on_denied)
+    watch = WatchService(requests.hub, applier.auth, identify, on_denied, quotas.users.count_watches)
     methods = [*kv.methods(), *lease.methods()]
     services = KeyServices(methods, requests.hub, headers)
     return [*methods, *watch.methods(), *lock_methods(services), *election_methods(services)]
@@ -98,6 +100,7 @@ def all_methods(
     max_txn_ops: int,
     on_denied: OnDenied | None,
     passwords: Passwords,
+    quotas: MemberQuotas,
     reconfiguration: Reconfiguration,
     tokens: Tokens,
     certificates: Iterable[ServerMethod],
@@ -146,7 +149,7 @@ def all_methods(
         rehearsals=rehearsals,
     )
     methods = [
-        *key_methods(member, access.identify, max_txn_ops, on_denied),
+        *key_methods(member, access.identify, max_txn_ops, quotas, on_denied),
         *range_stream.methods(),
         *cluster.methods(),
         *_maintenance(member, headers).methods(),
@@ -154,6 +157,7 @@ def all_methods(
         *history.methods(),
         *authors.methods(),
         *diagnosis.methods(),
+        *quotas.service.methods(),
         *certificates,
         *health_methods(is_serving=lambda: not member.watchdog.is_stuck, observe=member.reactions.observe_leader),
     ]

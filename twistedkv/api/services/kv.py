@@ -12,13 +12,15 @@ from time import monotonic
 from typing import Any
 
 from twistedkv.api.access import when_permitted
+from twistedkv.api.quotas.inflight import WriteWaiter
+from twistedkv.api.quotas.prefixes import PrefixLimits
 from twistedkv.api.services.reader import Reader
 from twistedkv.api.services.replies import answer_when
 from twistedkv.errors import TooManyOpsError
 from twistedkv.pb.encode import HeaderEncoder, prefixed
 from twistedkv.pb.methods import COMPACT, DELETE_RANGE, PUT, RANGE, TXN
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
-from twistedkv.pb.rpc_pb2 import RangeRequest
+from twistedkv.pb.rpc_pb2 import PutRequest, RangeRequest
 from twistedkv.protocols.rpc import Call, ServerMethod
 from twistedkv.raft.node import RaftNode
 from twistedkv.server.core.proposals import Proposer
@@ -58,6 +60,7 @@ class KVService:
     applier: Applier
     header: HeaderEncoder
     node: RaftNode
+    prefixes: PrefixLimits
     proposer: Proposer
     quota: Quota
     reader: Reader
@@ -93,7 +96,18 @@ class KVService:
         request = InternalRaftRequest.FromString(body).put
         if self.quota.admits(put_cost(request), call):
             check_put(request)
-            self.proposer.propose(body + header_of(call.caller), call, decoded=request)
+            if self.prefixes.has_quotas:
+                self._put_within_quotas(call, body, request)
+            else:
+                self.proposer.propose(body + header_of(call.caller), call, decoded=request)
+
+    def _put_within_quotas(self, call: Call, body: bytes, request: PutRequest) -> None:
+        propose = partial(self.proposer.propose, body + header_of(call.caller), decoded=request)
+        if self.applier.auth.enabled:
+            admit = partial(self.prefixes.admit, call, request, call, propose)
+            when_permitted(self.reads, call, partial(self._checks.put, call.caller, request), admit)
+        else:
+            self.prefixes.admit(call, request, call, propose)
 
     def delete_range(self, call: Call) -> None:
         """KV.DeleteRange."""
@@ -132,10 +146,15 @@ class KVService:
             self._when_readable(call, self._answer_txn, request)
 
     def _propose_txn(self, call: Call, body: bytes, request: Transaction) -> None:
+        waiter: WriteWaiter = call
+        decoded: Transaction | None = request
         if reads_old_revision(request):
-            self.proposer.propose(body + header_of(call.caller), _Unnesting(call))
+            waiter, decoded = _Unnesting(call), None
+        body += header_of(call.caller)
+        if self.prefixes.has_quotas:
+            self.prefixes.admit(call, request, waiter, partial(self.proposer.propose, body, decoded=decoded))
         else:
-            self.proposer.propose(body + header_of(call.caller), call, decoded=request)
+            self.proposer.propose(body, waiter, decoded=decoded)
 
     def compact(self, call: Call) -> None:
         """KV.Compact."""
@@ -199,7 +218,10 @@ class _Unnesting:
 
     def __init__(self, call: Call) -> None:
         self._call = call
-        self.fail = call.fail
+        self.client = call.client
+
+    def fail(self, error: BaseException) -> None:
+        self._call.fail(error)
 
     def reply(self, message: bytes) -> None:
         self._call.reply(unnest(message))

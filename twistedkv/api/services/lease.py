@@ -144,7 +144,7 @@ class LeaseService:
         if estimate() <= _TINY_BYTES:
             outcome = Deferred.fromCoroutine(answer())
         else:
-            outcome = self.slicer.run(self.memory.run(call, estimate, answer_in_turn))
+            outcome = self.slicer.run(self.memory.run(call, estimate, answer_in_turn), call.client)
         if not call.done:
             call.on_cancel = outcome.cancel
         answer_when(outcome, call, lambda _: None)
@@ -172,12 +172,12 @@ class LeaseService:
         await self.reads.until_readable()
         auth = self.applier.auth
         if not auth.is_admin(call.caller):
-            await self.slicer.run(self._check_each(found.keys, partial(auth.check_read, call.caller)))
-        return await self.slicer.run(encoding)
+            await self.slicer.run(self._check_each(found.keys, partial(auth.check_read, call.caller)), call.client)
+        return await self.slicer.run(encoding, call.client)
 
     async def _leases(self, call: Call) -> list[bytes]:
         """Reads this member's state; on the leader, the leases are sorted by expiry. Needs READ on all their keys."""
-        return await self.slicer.run(self._list(call.caller))
+        return await self.slicer.run(self._list(call.caller), call.client)
 
     def _list(self, caller: Caller) -> Steps[list[bytes]]:
         parts = [self.headers.now()]

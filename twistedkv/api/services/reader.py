@@ -14,15 +14,15 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
-from itertools import islice
 from typing import Any, TypeVar
 
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import Deferred, DeferredSemaphore
 from twisted.python.failure import Failure
 
 from twistedkv.api.access import Identify
 from twistedkv.api.services.replies import with_database
 from twistedkv.errors import CompactedError, NoDatabaseError
+from twistedkv.fairness import Client, Crowd, FairQueue
 from twistedkv.pb.rpc_pb2 import RangeRequest
 from twistedkv.protocols.rpc import Call
 from twistedkv.server.core.readmemory import ReadMemory, Reservation
@@ -38,6 +38,7 @@ from twistedkv.turns import Slicer
 T = TypeVar("T")
 
 SHARED_QUERIES = 32  # in one call of the storage thread, for which writes and other reads wait
+CLIENT_QUERIES = 2  # long ones of one client at the storage thread, while others use the member, too
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,6 +61,7 @@ class Reader:
 
     def __post_init__(self) -> None:
         self._lookups = _Lookups(self.database)
+        self._scans = _Scans(self.database, self.slicer.crowd)
 
     def check(self, call: Call, ranges: Sequence[RangeRequest]) -> None:
         """Raise a KVError unless the caller may read these ranges now. Read them before anything else can run."""
@@ -80,7 +82,7 @@ class Reader:
                 The last step should send the response, so that it counts as unread. It may be called again if a
                 snapshot replaces the state.
         """
-        return self.slicer.run(self._read(call, ranges, begin))
+        return self.slicer.run(self._read(call, ranges, begin), call.client)
 
     def _read(self, call: Call, ranges: Sequence[RangeRequest], begin: Callable[[], Steps[T]]) -> Steps[T]:
         store = self.applier.store
@@ -93,8 +95,9 @@ class Reader:
                 applied_index = self.applier.applied_index
                 self.check(call, ranges)
                 pin = self.sweeper.pin()
+                queries = _Queries(self._lookups, self._scans, reservation, call.client)
                 try:
-                    return (yield from asking(begin(), _Queries(self.database, self._lookups, reservation).ask))
+                    return (yield from asking(begin(), queries.ask))
                 except RevisionGoneError:
                     raise CompactedError from None
                 except RowsGoneError:
@@ -117,9 +120,10 @@ class Reader:
 class _Queries:
     """Answers the queries of one read, and reserves memory for them if the read turns out larger than estimated."""
 
-    database: MemberDatabase
     lookups: _Lookups
+    scans: _Scans
     reservation: Reservation
+    client: Client
     asked_bytes: int = 0
 
     def ask(self, query: Query | Room) -> Steps[Any]:
@@ -127,7 +131,36 @@ class _Queries:
             return (yield from self.reservation.grow(query.size_bytes))
         self.asked_bytes += query.size_bytes
         yield from self.reservation.grow(self.asked_bytes)
-        return (yield self.lookups.ask(query) if query.is_short else _ask(self.database, query))
+        return (yield (self.lookups if query.is_short else self.scans).ask(query, self.client))
+
+
+class _Scans:
+    """Runs the long queries of all reads. The storage thread takes calls in order, so a client may only send it few."""
+
+    def __init__(self, database: MemberDatabase, crowd: Crowd) -> None:
+        self._database = database
+        self._crowd = crowd
+        self._turns: dict[Client, DeferredSemaphore] = {}
+
+    def ask(self, query: Query, client: Client) -> Deferred[Any]:
+        """Fires with the result of the query. The Deferred can be cancelled."""
+        # While the database takes no writes, a query that needs one would keep its turn from those that do not.
+        if not self._crowd.is_shared or self._database.needs_write(query):
+            return _ask(self._database, query)
+        turns = self._turns.setdefault(client, DeferredSemaphore(CLIENT_QUERIES))
+
+        def ended(result: Any) -> Any:
+            if turns.tokens == turns.limit and self._turns.get(client) is turns:
+                del self._turns[client]
+            return result
+
+        def fail_waiting(failure: Failure) -> Failure:
+            # In its own turn, each would fail at once and begin the next, until the stack overflows.
+            while failure.check(NoDatabaseError) and turns.waiting:
+                turns.waiting.pop().errback(NoDatabaseError())
+            return failure
+
+        return turns.run(lambda: _ask(self._database, query).addErrback(fail_waiting)).addBoth(ended)
 
 
 class _Lookups:
@@ -140,12 +173,14 @@ class _Lookups:
     def __init__(self, database: MemberDatabase) -> None:
         self._database = database
         self._waiting: dict[Deferred[Any], Query] = {}
+        self._turns: FairQueue[Deferred[Any]] = FairQueue()  # the same, and those that were cancelled
         self._is_running = False
 
-    def ask(self, query: Query) -> Deferred[Any]:
+    def ask(self, query: Query, client: Client) -> Deferred[Any]:
         """Fires with the result of the query. The Deferred can be cancelled."""
         answer: Deferred[Any] = Deferred(self._forget)
         self._waiting[answer] = query
+        self._turns.append(client, answer)
         if not self._is_running:
             self._is_running = True
             Deferred.fromCoroutine(self._run())
@@ -155,8 +190,7 @@ class _Lookups:
         self._waiting.pop(cancelled, None)
 
     async def _run(self) -> None:
-        while self._waiting:
-            answers = list(islice(self._waiting, SHARED_QUERIES))
+        while answers := self._next_answers():
             queries = [self._waiting.pop(answer) for answer in answers]
             together = Query(partial(_run_all, queries), max(query.revision for query in queries))
             try:
@@ -167,6 +201,14 @@ class _Lookups:
                 if not answer.called:  # else it was cancelled
                     answer.callback(result)
         self._is_running = False
+
+    def _next_answers(self) -> list[Deferred[Any]]:
+        answers: list[Deferred[Any]] = []
+        while self._turns and len(answers) < SHARED_QUERIES:
+            answer = self._turns.popleft()
+            if answer in self._waiting:
+                answers.append(answer)
+        return answers
 
 
 def _run_all(queries: Sequence[Query], backend: Backend) -> list[Any]:

@@ -9,17 +9,24 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
+from typing import Final
+
+from twisted.internet.interfaces import IDelayedCall
 
 from twistedkv.api.access import Identify
+from twistedkv.api.quotas.accounts import Rate, WatchCount
 from twistedkv.errors import KVError
 from twistedkv.pb.methods import WATCH
-from twistedkv.pb.rpc_pb2 import WatchRequest
+from twistedkv.pb.rpc_pb2 import WatchCreateRequest, WatchRequest
 from twistedkv.protocols.rpc import Call, ServerMethod
 from twistedkv.protocols.status import go_text
 from twistedkv.server.watch.hub import WatchHub
 from twistedkv.server.watch.stream import WatchStream
-from twistedkv.slices import Steps
 from twistedkv.state.auth.store import AuthStore
+
+# Kubernetes and Patroni repeat a refused watch without a pause, so the member makes that pause for them.
+PROMPT_REFUSALS: Final = 10  # in a second, of watches beyond a quota
+HELD_S: Final = 1.0  # a further request waits this long, and is then checked again
 
 
 @dataclass(eq=False)
@@ -30,11 +37,12 @@ class WatchService:
     auth: AuthStore
     identify: Identify
     on_denied: Callable[[Call, bytes, bytes], None] | None = None  # gets a call and a range that its user may not read
+    count_watches: Callable[[], WatchCount] = WatchCount
 
     def __post_init__(self) -> None:
-        self._streams: dict[WatchStream, Call] = {}
-        self._revocation_due = False
-        self.auth.on_changed.append(self._auth_changed)
+        self.auth.on_changed.append(self.hub.check_permissions)
+        self._refusals = Rate()
+        self._refusals.set_limit(PROMPT_REFUSALS)
 
     def methods(self) -> list[ServerMethod]:
         """The methods of this service, for the method table."""
@@ -42,40 +50,66 @@ class WatchService:
 
     def watch(self, call: Call) -> None:
         """Watch.Watch. As in etcd, events are still sent after the client has closed its side of the stream."""
-        stream = WatchStream(self.hub, call)
-        self._streams[stream] = call
+        count = self.count_watches()
+        stream = WatchStream(self.hub, call, partial(self._denial, call), count.add)
+        clock = self.hub.reactor
+        held: IDelayedCall | None = None  # later requests wait, too, because clients match responses by their order
 
-        def close() -> None:
-            self._streams.pop(stream, None)
-            stream.close()
+        def create(request: WatchCreateRequest, may_hold: bool) -> None:
+            nonlocal held
+            denial = self._denial(call, request.key or b"\0", request.range_end)
+            excess = "" if denial else self._excess(call, count)
+            if excess and may_hold and not self._refusals.take(clock.seconds()):
+                held = clock.callLater(HELD_S, create_held, request)
+            else:
+                stream.create(request, denial or excess)
+
+        def create_held(request: WatchCreateRequest) -> None:
+            nonlocal held
+            held = None
+            create(request, may_hold=False)
+            resume()
 
         def on_message(message: bytes) -> None:
             try:
-                self._carry_out(WatchRequest.FromString(message), stream, call)
+                request = WatchRequest.FromString(message)
+                match request.WhichOneof("request_union"):
+                    case "create_request":
+                        create(request.create_request, may_hold=True)
+                    case "cancel_request":
+                        stream.cancel(request.cancel_request.watch_id)
+                    case "progress_request":
+                        stream.progress()
             except BaseException:
                 close()  # the exception ends the call, but on_cancel is not called
                 raise
-            if not call.writable:
-                call.pause()  # accept no more requests until the client reads the responses
+            if held is not None or not call.writable:
+                call.pause()  # accept no more requests until the client has its responses
+
+        def resume() -> None:
+            if held is None and call.writable:
+                call.resume()
 
         def on_writable() -> None:
             stream.unpark()
-            if call.writable:
-                call.resume()
+            resume()
+
+        def close() -> None:
+            if held is not None and held.active():
+                held.cancel()
+            stream.close()
 
         call.on_message = on_message
         call.on_cancel = close
         call.on_writable = on_writable
 
-    def _carry_out(self, request: WatchRequest, stream: WatchStream, call: Call) -> None:
-        match request.WhichOneof("request_union"):
-            case "create_request":
-                create = request.create_request
-                stream.create(create, self._denial(call, create.key or b"\0", create.range_end))
-            case "cancel_request":
-                stream.cancel(request.cancel_request.watch_id)
-            case "progress_request":
-                stream.progress()
+    def _excess(self, call: Call, count: WatchCount) -> str:
+        """Why the caller may have no more watches; "" if it may. The stream's other watches go on."""
+        try:
+            count.check(self.identify(call).user)
+        except KVError as error:
+            return go_text(error)
+        return ""
 
     def _denial(self, call: Call, key: bytes, range_end: bytes) -> str:
         """Why the caller may not read a range, as etcd says it in a response; "" if it may."""
@@ -86,17 +120,3 @@ class WatchService:
                 self.on_denied(call, key, range_end)
             return go_text(error)
         return ""
-
-    def _auth_changed(self) -> None:
-        """Users or roles have changed. A check that has not begun yet will see this change, too."""
-        if self._streams and not self._revocation_due:
-            self._revocation_due = True
-            self.hub.between_batches(self._revoke())
-
-    def _revoke(self) -> Steps[None]:
-        self._revocation_due = False
-        for stream in list(self._streams):
-            if (call := self._streams.get(stream)) is not None:
-                yield from stream.revoke(partial(self._denial, call))
-            if self.hub.delivery.budget.spend(1):
-                yield

@@ -154,7 +154,7 @@ class V2Auth:
     async def _listed(self, request: V2Request, listing: Steps[Answer]) -> Answer:
         """The result of ``listing``, unless the client has lost the role root between its slices."""
         index = self._store.nodes.index
-        answer = await self._slicer.run(listing)
+        answer = await self._slicer.run(listing, request.peer.client)
         if self._store.nodes.index == index or await self._access.is_root(request):
             return answer
         return UNAUTHORIZED

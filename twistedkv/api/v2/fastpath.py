@@ -66,5 +66,5 @@ class _Sets(NamedTuple):
         if value is None or not keys.access.open_to_all():
             return others.serve(body, peer, outlet)
         change = ValueSet(path, value.decode("utf-8", "surrogateescape"))
-        keys.set_value(change, start + value_field(value), permit, outlet.respond)
+        keys.set_value(change, start + value_field(value), permit, outlet.respond, peer)
         return None

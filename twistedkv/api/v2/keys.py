@@ -26,6 +26,7 @@ from twistedkv.api.v2.json import KEYS_PREFIX, event_json, listing_json, without
 from twistedkv.api.v2.parameters import NAMES, KeyRequest, expiration_ns, parse_key_request
 from twistedkv.api.v2.watch import KeyWatch
 from twistedkv.errors import KVError
+from twistedkv.fairness import Client
 from twistedkv.gocompat.forms import FormError, FormReader
 from twistedkv.pb.encode import prefixed
 from twistedkv.pb.etcdserver_pb2 import Request
@@ -102,7 +103,7 @@ class KeysEndpoint:
     ) -> Callable[[], None] | None:
         """Answer a request that is allowed; see :meth:`serve`."""
         if params.method not in READS:
-            write = _Write(self, respond, params.no_value, permit, self.store.index)
+            write = _Write(self, respond, params.no_value, permit, self.store.index, peer)
             self.proposer.propose_v2(self._proposal(params), write)
         elif params.quorum and params.method == "GET":
             read = partial(self._read_later, params, permit, respond, peer, outlet)
@@ -113,9 +114,10 @@ class KeysEndpoint:
             return self._read(params, permit, respond, peer, outlet)
         return None
 
-    def set_value(self, change: ValueSet, fields: bytes, permit: Permit, respond: Respond) -> None:
+    def set_value(self, change: ValueSet, fields: bytes, permit: Permit, respond: Respond, peer: Peer) -> None:
         """Set the value of a key; ``fields`` is the same change as an encoded ``Request`` without id."""
-        self.proposer.propose_v2(fields, _Write(self, respond, False, permit, self.store.index), decoded=change)
+        write = _Write(self, respond, False, permit, self.store.index, peer)
+        self.proposer.propose_v2(fields, write, decoded=change)
 
     def written(self, respond: Respond, event: V2Event, *, no_value: bool, is_revoked: bool) -> None:
         """Send the response to a write.
@@ -210,7 +212,7 @@ class KeysEndpoint:
                 self.fail(respond, failure.value)
 
         send = partial(self._send_listing, path, params, permit, respond)
-        sending = self.slicer.run(self.memory.run(call, estimate, send)).addErrback(failed)
+        sending = self.slicer.run(self.memory.run(call, estimate, send), call.peer.client).addErrback(failed)
         return None if sending.called else sending.cancel
 
     def _send_listing(
@@ -356,6 +358,12 @@ class _Write(NamedTuple):
     no_value: bool
     permit: Permit
     checked_index: int  # of the store, when the permit was given
+    peer: Peer
+
+    @property
+    def client(self) -> Client:
+        """See :mod:`twistedkv.server.core.lines`."""
+        return self.peer.client
 
     def reply(self, event: V2Event) -> None:
         """See :class:`~twistedkv.server.waiters.Waiter`."""

@@ -16,6 +16,7 @@ from twistedkv.api.http.endpoints import Endpoints, MonitoringEndpoints
 from twistedkv.api.http.health import MemberHealth
 from twistedkv.api.http.site import AccessRules, HTTPSite
 from twistedkv.api.interceptor import Interceptor
+from twistedkv.api.quotas.builder import MemberQuotas
 from twistedkv.api.rest.builder import RestAPI
 from twistedkv.api.services.auth import DeleteUser
 from twistedkv.api.services.builder import all_methods
@@ -79,12 +80,14 @@ class ClientPortsService(Service):
             by_certificate=config.client_cert_auth,
             call_later=reactor.callLater,
         )
+        self.quotas = MemberQuotas(member)
         self._table = all_methods(
             member,
             access=self._access,
             max_txn_ops=config.max_txn_ops,
             on_denied=audit.denied if audit else None,
             passwords=self._passwords,
+            quotas=self.quotas,
             reconfiguration=reconfiguration,
             tokens=tokens,
             certificates=certificates,
@@ -99,15 +102,19 @@ class ClientPortsService(Service):
             observer=self._observer,
             access=self._access,
             passwords=self._passwords,
+            users=self.quotas.users,
             log_failure=log_failure,
         )
         election_s = config.election_timeout_ms / 1000
-        self._interceptor = Interceptor(self._table, member, self._access, reactor.callLater, election_s, log_failure)
+        self._interceptor = Interceptor(
+            self._table, member, self._access, reactor.callLater, election_s, log_failure, self.quotas.users.checks
+        )
 
     def startService(self) -> None:
         """Open the ports."""
         super().startService()
         self._threads.start()
+        self.quotas.start()
         self._interceptor.start()
         self._rest.start()
         self._serve()
@@ -131,6 +138,7 @@ class ClientPortsService(Service):
         self._end_sessions()
         self._rest.stop()
         self._interceptor.stop()
+        self.quotas.stop()
         self._threads.stop()
 
     def _serve(self) -> None:
@@ -146,8 +154,11 @@ class ClientPortsService(Service):
         rules = AccessRules(frozenset(config.cors), frozenset(config.host_whitelist))
         console = self._console() if config.enable_ui else None
         rest = self._rest.site if config.enable_http_api else None
-        site = HTTPSite(Endpoints(health, metrics.exposition, metrics), wall_s, gateway, v2, rules, console, rest)
-        monitoring = HTTPSite(MonitoringEndpoints(health, metrics.exposition, metrics), wall_s)
+        quotas = self.quotas.metrics
+        endpoints = Endpoints(health, metrics.exposition, metrics, quotas.for_clients)
+        site = HTTPSite(endpoints, wall_s, gateway, v2, rules, console, rest)
+        monitored = MonitoringEndpoints(health, metrics.exposition, metrics, quotas.for_administrators)
+        monitoring = HTTPSite(monitored, wall_s)
         self.ports.serve(self._table, site, monitoring, observer, console)
 
     def _console(self) -> ConsoleSite:

@@ -92,7 +92,8 @@ class ClientPorts:
 
     def gateway(self, methods: MethodTable, observer: CallObserver) -> Gateway:
         """Create the JSON gateway for ``methods``, with the size limit that these ports have for gRPC."""
-        return Gateway(methods, self._reactor, self._max_message_bytes, log_failure, observer, Slicer(self._reactor))
+        slicer = Slicer(self._reactor, crowd=self._write_batch.slicer.crowd)
+        return Gateway(methods, self._reactor, self._max_message_bytes, log_failure, observer, slicer)
 
     def serve(
         self,

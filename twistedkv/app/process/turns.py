@@ -83,9 +83,10 @@ class TurnMonitor(Collector):
         if self._poller is None:
             return
         yield histogram("twistedkv_reactor_turn_duration_seconds", "Duration of the reactor's turns.", self._durations)
-        text = "Most CPU time that one turn of the reactor has taken."
+        text = "Most CPU time that one turn of the reactor has taken since the member became ready."
         yield single("twistedkv_reactor_longest_turn_cpu_seconds", "gauge", text, self._longest_cpu_s)
-        slow = Metric("twistedkv_reactor_slow_turns_total", "Turns of the reactor that took over 50 ms.", "counter")
+        text = "Turns of the reactor over 50 ms. The cause is cpu if the member computed that long, or else waiting."
+        slow = Metric("twistedkv_reactor_slow_turns_total", text, "counter")
         for cause, count in self._slow.items():
             slow.add_sample(slow.name, {"cause": cause}, count)
         yield slow

@@ -202,7 +202,12 @@ def renew(directory: str | None, authority: str | None, hosts: tuple[str, ...], 
     """Renew the certificate of this connection, or those in DIRECTORY.
 
     Without DIRECTORY, the cluster renews the client certificate if it is due, and updates the CA file. Run this daily
-    for programs that do not renew their certificate themselves.
+    for programs that do not renew their certificate themselves: as the owner of the files, with their profile or with
+    --endpoints, --cacert, --cert and --key. Most programs then need a restart. etcd's Go client reads its certificate
+    for each connection if it is set up with transport.TLSInfo, as in Kubernetes.
+
+    The CA file may be shared with other clusters. A renewal replaces only the CA that has signed the certificate, and
+    those that its cluster has sent before. It lists these beside the certificate, as in client.crt.authorities.
 
     With DIRECTORY, its three certificates are signed again by the CA there or in --ca. The hosts stay the same, unless
     --host replaces them.

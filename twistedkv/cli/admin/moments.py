@@ -34,7 +34,11 @@ series_option = click.option("--series", metavar="ID", default="", help="Use thi
 def list_spans(place: str) -> None:
     """Show the spans of time that can be restored from a directory or a bucket.
 
-    Any moment within a span can be restored. A restored cluster begins a new series.
+    Any moment within a span can be restored. The list shows gaps, but not damage; `snapshot verify` finds that.
+
+    A series is a random ID that all members of a cluster share. A restored cluster begins a new one, and so does a
+    cluster that has gone back in time, for example by --force-new-cluster on a member that was behind. A snapshot is
+    named twistedkv-TIME-rREVISION-MEMBER-CLUSTER-SERIES.db, with the time in UTC, so the names sort by time.
     """
     from twistedkv.server.backup.archive import Archive, place_at
     from twistedkv.server.backup.place import BackupError

@@ -112,7 +112,14 @@ async def invite_member(channel: Channel, name: str, replica: bool, local: bool)
     """Print the command that starts a new member.
 
     The member creates its keys, gets its certificates, joins as a learner, and votes when it has caught up. The same
-    command starts it again later.
+    command starts it again later, and finishes a join that was interrupted.
+
+    Of several invitations for one name, the first that is redeemed gets the name, and the others work only after that
+    member is removed. A new invitation cancels an unfinished join under its name. To add a removed member again, delete
+    its data directory, and invite it.
+
+    A member that listens only on loopback invites only with --local. Give the new member an address of its own, such as
+    --address=127.0.0.2.
     """
     if not _is_member_name(name):
         text = f"a member cannot have the name {name!r}; use letters, digits and dashes"
@@ -241,8 +248,16 @@ async def revoke(channel: Channel, name: str, require_all: bool) -> None:
 
     NAME stands for all certificates and invitations of a user, and an ID from `certs list` or a FILE that ends with
     .crt or .pem for one certificate. A member whose client.crt is revoked creates a new one. A revocation cannot be
-    undone; invite the user again. The command names the members that may still accept the certificates; repeat it to
-    ask them again.
+    undone; invite the user again. A browser that was signed in to the console by such a certificate is signed out.
+
+    Only FILE works for a certificate from `certs create` that has never connected, and for the peer.crt and client.crt
+    of a member that was removed before the first invitation or `certs adopt`.
+
+    The command waits up to ten seconds, and names the members that may still accept the certificates; repeat it to ask
+    them again. The revocation stays in force, and the exit status is 0 unless you add --require-all. A member that is
+    not running is no failure, because it learns of the revocation before it serves clients again. One that does not
+    answer may serve the client until five seconds after it has caught up. Members of etcd, and those with certificates
+    of your own CA, do not reliably refuse the client.
     """
     request = pb.RevokeRequest(name=name)
     if Path(name).suffix.lower() in (".crt", ".pem"):
@@ -345,7 +360,11 @@ async def rotate_ca(channel: Channel, force: bool, restarted: bool, yes: bool, t
     The old CA is dropped when all members and all known clients have the new one. Clients from `tkv login` get it
     within ten minutes of their next use; others run `tkv certs renew`, and connect again. If the command ends before
     that, run it again to continue. Running programs that trust only the old CA can still verify the members
-    afterwards; the command says for how long, or else which ones to restart.
+    afterwards; the command says for how long, or else which ones to restart. A member cannot tell a restart from a new
+    connection, so it believes --restarted.
+
+    The command waits for members that are down, for certificates from the old CA, and for connections that were made
+    with one. After --force, a member that was down has to be removed and invited again.
     """
     rotation = Rotation(
         channel,

@@ -47,7 +47,9 @@ _OUTCOMES: Final = {
     Outcome.OTHER: "Warning: the member keeps the CA in {pki}, but clients trust {names}. To let them connect, move "
     "that directory away, and restore again with --ca and a copy of an old member's pki directory.",
     Outcome.MISSING: "Warning: the backup lacks the key of the cluster's CA, {names}. " + _WITHOUT_CA,
-    Outcome.UNKNOWN: "This backup has no CA. If clients are to keep their certificates, restore with --ca.",
+    Outcome.UNKNOWN: "This backup has no CA, so the member creates a new one, unless you bring certificates or use "
+    "plaintext. If clients are to keep their certificates, restore with --ca and a copy of an old member's pki "
+    "directory.",
 }
 _ONLY_FILE: Final = (
     "Warning: a single snapshot lacks later revocations, and a later CA. To get them, restore from the directory or "
@@ -172,14 +174,13 @@ def _show_outcome(request: Request, result: _Result, *, is_rehearsal: bool) -> N
     trust = result.trust
     if result.restored is not None:
         show_moment(result.restored)
-    if trust.outcome is not Outcome.UNKNOWN or request.keyring is not None:
-        text = _OUTCOMES[trust.outcome].format(
-            was="can be" if is_rehearsal else "was",
-            names=names_of(trust.authorities) or "of its data directory",
-            revoked=trust.revoked_count,
-            pki=result.config.own_certificates_directory,
-        )
-        click.echo(text, err=True)
+    text = _OUTCOMES[trust.outcome].format(
+        was="can be" if is_rehearsal else "was",
+        names=names_of(trust.authorities) or "of its data directory",
+        revoked=trust.revoked_count,
+        pki=result.config.own_certificates_directory,
+    )
+    click.echo(text, err=True)
     if result.restored is None and request.ca is None and trust.outcome is not Outcome.UNKNOWN:
         click.echo(_ONLY_FILE, err=True)
     for warning in trust.warnings:

@@ -45,7 +45,7 @@ if TYPE_CHECKING:
     from twistedkv.storage.keyring import Keyring
 
 _skip_hash_check_option = click.option(
-    "--skip-hash-check", is_flag=True, help="Accept a file without a checksum, such as etcd's database."
+    "--skip-hash-check", is_flag=True, help="Accept a file without a checksum, such as a stopped etcd's member/snap/db."
 )
 
 _ca_option = click.option(
@@ -71,7 +71,16 @@ def _moment_options(command: Callable[..., None]) -> Callable[..., None]:
 
 @click.group(cls=Group)
 def snapshot() -> None:
-    """Save, list, inspect and restore snapshots."""
+    """Save, list, inspect and restore snapshots.
+
+    `tkv help backup` is the guide. The commands take a file, a directory with backups, or s3://BUCKET/PREFIX. A URL
+    that ends in .db or .gz names one snapshot, unless the bucket has no such object but has backups under that prefix.
+    A slash at the end always means the prefix. Backups in a bucket are compressed with gzip. You can download a bucket
+    to a directory, or upload a directory to a bucket.
+
+    A snapshot that is read may be a gzip, bzip2, xz, zip or tar file, which is unpacked in TMPDIR. For other formats,
+    use a pipe: `zstd -dc backup.db.zst | tkv snapshot status -`.
+    """
 
 
 @snapshot.command(example="snapshot save /backups --keep 24")
@@ -88,7 +97,13 @@ def save(file: str, keep: Retention | None, **keys: str) -> None:
     """Save the data of a server to FILE, to s3://BUCKET/PREFIX, or to standard output if FILE is "-".
 
     FILE appears only when the snapshot is complete. With several --endpoints, saves the data of the most up-to-date
-    server.
+    server. With authentication, this requires the role root. The file has the hashes of all passwords, so only you can
+    read it. It is encrypted only if you give a key, and never has the CA; keep a copy of a member's pki directory, too.
+
+    With --keep, the file is named like an automatic backup, and older backups of this cluster are deleted, including
+    automatic ones. 24,48h,7d,4w keeps the newest 24, and the last one of each of 48 hours, 7 days and 4 weeks. Days and
+    weeks are in UTC, a week ends on Sunday, and periods without a backup do not count. Backups of etcd have no series,
+    so give each etcd cluster its own directory.
     """
     if file == STREAM and sys.stdout.isatty():
         raise CommandError("a snapshot is binary data; write it to a file or a pipe", Status.BAD_ARGUMENTS)
@@ -228,7 +243,8 @@ snapshot.add_command(list_spans)
 def snapshot_status(file: str, series: str, skip_hash_check: bool, **keys: str) -> None:
     """Verify that a snapshot can be restored, and show its hash, revision, number of keys, size and version.
 
-    If FILE is a directory or s3://BUCKET/PREFIX, this checks the newest snapshot there.
+    If FILE is a directory or s3://BUCKET/PREFIX, this checks the newest snapshot there. `snapshot verify` also checks
+    the changes and the CA.
     """
     from twistedkv.server.etcdfiles.saved import snapshot_status, verify_checksum
     from twistedkv.server.snapshot.load import open_etcd_file
@@ -293,11 +309,24 @@ def restore(
     """Create the first member of a new cluster from backups, and print the command that starts it.
 
     If FILE is a directory with backups or s3://BUCKET/PREFIX, this restores the newest moment, or the one that you
-    choose, with the latest CA and all revocations. FILE may also be a single snapshot, which may be compressed.
-    Restores keys, their history, leases, users and v2 keys. If clients cache or watch keys, use --bump-revision to
-    raise the revision above any that the clients have seen.
+    choose, with the latest CA and all revocations. That needs space for two copies of the database in TMPDIR. Times are
+    those of the members' clocks. FILE may also be a single snapshot, which lacks later revocations.
 
-    Invite the other members, or run this command for each of them with the same FILE and --initial-cluster.
+    Restores keys, their history, leases, users and v2 keys. Each lease starts its TTL again, but a v2 key keeps its
+    expiry time. If clients cache or watch keys, use --bump-revision to raise the revision, and the v2 index, above any
+    that the clients have seen. If you go back to a moment before an earlier restore, add that restore's bump.
+
+    --ca must have the cluster's current CA. The member gets its key, and the keys in its file `revoked` stay revoked.
+    The command refuses a data directory whose pki has another CA.
+
+    Restore into an empty data directory and database. A restore that fails or is interrupted leaves no files. After
+    SIGKILL or a power cut, run it again before you start the member, and delete twistedkv-* in TMPDIR.
+
+    Invite the other members, or run this command for each of them with the same release, FILE, --ca and
+    --initial-cluster, and with the --series and --index that the first restore prints. Members with different moments,
+    CAs or revocations refuse each other. A new --initial-cluster-token keeps the old members out. Without --ca, a
+    restore from a file does not revoke their keys. Revocations of a cluster that was restored from this one count, too,
+    if its backups are in the same place; with several members, that requires --none-started.
     """
     if mark_compacted != bool(bump_revision):
         raise CommandError("--mark-compacted required if --bump-revision > 0", Status.BAD_ARGUMENTS)
@@ -333,7 +362,8 @@ def verify(
 ) -> None:
     """Rehearse a restore, say what it would bring back, and keep nothing.
 
-    This restores a member in TMPDIR, and loads its data as a start does. It does not change PLACE.
+    This restores a member in TMPDIR, and loads its data as a start does. It does not change PLACE. It fails if a
+    restore with the same options would fail, and says what would become of the CA.
     """
     location, target = _wanted(place, at, rev, index, series)
     from twistedkv.cli.admin.restore import Request, rehearse_and_report
@@ -382,7 +412,11 @@ def _as_options(flags: Mapping[str, str]) -> dict[str, str]:
 @series_option
 @key_options
 def hashkv(file: str, rev: int, series: str, **keys: str) -> None:
-    """Print the hash of the keys and their history in a snapshot, to compare it with other members."""
+    """Print the hash of the keys and their history in a snapshot, to compare it with other members.
+
+    It is the hash that `endpoint hashkv` prints for the same revision. Unlike `etcdutl hashkv`, this does not change
+    the file.
+    """
     from twistedkv.server.etcdfiles.saved import hash_kv_of
     from twistedkv.server.snapshot.load import open_etcd_file
 
@@ -405,8 +439,11 @@ def hashkv(file: str, rev: int, series: str, **keys: str) -> None:
 @click.option("--force", is_flag=True, help="Ignored.")
 @ignored_timeout_option
 def migrate(**ignored: object) -> None:
-    """Does nothing; kept for scripts written for etcdutl. All versions of twistedkv use the same file format."""
-    write_lines(["Nothing to migrate: all versions of twistedkv use the same file format."])
+    """Does nothing; kept for scripts written for etcdutl.
+
+    After an upgrade, a member updates its data itself at its first start. For the way back, see `tkv help upgrading`.
+    """
+    write_lines(["Nothing to migrate: after an upgrade, a member updates its data itself at its first start."])
 
 
 def _show_row(*columns: tuple[str, str, str, object, str]) -> None:

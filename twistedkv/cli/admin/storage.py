@@ -122,7 +122,13 @@ def copy(
     command verifies the copy, and does not change FROM. If the command fails or is killed, you can repeat it.
 
     Start the member with --storage=TO and its old data directory, which contains the write-ahead log. To
-    move the log to a server, too, add --log-in-storage. If the log is in FROM, it is copied to TO as well.
+    move the log to a server, too, add --log-in-storage. If the log is in FROM, it is copied to TO as well, or to
+    --data-dir, which moves a member back to its own disk. The log is copied last, and no member starts without it.
+
+    A CA in FROM is not copied. Start the member with its old data directory, or copy pki from there. Otherwise the
+    member creates a new CA, which your clients do not trust.
+
+    A password for PostgreSQL can be in the URL, in PGPASSWORD or in ~/.pgpass.
     """
     from twistedkv.app.data.storagecopy import Storage, copy_storage
     from twistedkv.app.data.urls import shown_storage

@@ -44,10 +44,11 @@ def login(urls: tuple[str, ...], directory: str | None, password_command: str) -
     With URLs, connects to the cluster, and prompts for missing certificates and credentials unless options such as
     --cacert and --user specify them. The connection is saved under the host name, or under --profile.
 
-    The profile of another cluster is never replaced: choose another --profile, or remove it first.
+    The profile of another cluster is never replaced, and neither are other certificates in --directory. Choose another
+    --profile, or remove the old one first; the token is not used up.
 
-    The file with the saved connections is readable only by you. It contains the password, unless you use
-    --password-command.
+    The connections are saved in twistedkv/profiles.json, below $XDG_CONFIG_HOME or ~/.config. Only you can read that
+    file. It contains the password, unless you use --password-command.
 
     \b
     Examples:

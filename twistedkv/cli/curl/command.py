@@ -56,8 +56,15 @@ def curl(words: tuple[str, ...]) -> None:
     Give a path instead of a URL, such as /kv/KEY, /txn or /health. All options after "curl" are curl's, and so is the
     exit status. Put the options of tkv, such as --endpoints, --profile and --user, before "curl".
 
-    Of several endpoints, the first that is ready gets the request. The path is not cleaned or expanded, the output is
-    not buffered, and there is no progress meter. Proxies in the environment are ignored.
+    Of several endpoints, the first that is ready within --dial-timeout gets the request, which is not repeated on
+    another one. To limit its time, use curl's --max-time; --command-timeout has no effect on it. curl connects only to
+    that server, even after a redirection, and ignores proxies in the environment. Your password does not appear on
+    its command line.
+
+    The path is not cleaned, and {} and [] are not expanded. Spaces, "#" and characters beyond ASCII are escaped for
+    you, but "%" and "?" are not. The output is not buffered, and there is no progress meter.
+
+    This needs curl 7.68 or later. If curl is not installed, the exit status is 127.
 
     \b
     Examples:

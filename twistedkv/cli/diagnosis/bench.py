@@ -45,7 +45,7 @@ _MIB: Final = 1 << 20
 
 
 @click.command(cls=Command)
-@click.argument("operation", type=click.Choice(["put", "get"]), default="put")
+@click.argument("operation", type=click.Choice(["put", "get"]), default="put", metavar="[put|get]")
 @click.option("--duration", "duration_s", type=Duration(), default="10s", show_default=True, help="Load duration.")
 @click.option("--clients", type=click.IntRange(min=1), default=50, show_default=True, help="Number of connections.")
 @click.option("--rate", type=click.FloatRange(min=1), default=math.inf, help="Requests per second. [default: no limit]")

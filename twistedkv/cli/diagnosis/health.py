@@ -19,7 +19,7 @@ from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.endpoints import ConnectError, Endpoint
 from twistedkv.client.transport.http import HTTPClient
 from twistedkv.client.transport.retry import SERVER_FAILED
-from twistedkv.errors import Code, KVError, NotServingError, RPCError
+from twistedkv.errors import Code, KVError, NotServingError, QuotaExceededError, RateLimitedError, RPCError
 
 TIMEOUT_S: Final = 2.0  # short, because a call has failed before: the member knows by now what is wrong
 _NOT_JSON: Final = (ValueError, LookupError, TypeError)  # or not the expected JSON, such as a proxy's error page
@@ -27,7 +27,7 @@ _NOT_JSON: Final = (ValueError, LookupError, TypeError)  # or not the expected J
 
 def may_health_explain(error: KVError) -> bool:
     """Whether a call has reached a member that could not carry it out, whoever the user is."""
-    if isinstance(error, ConnectError) or error.text == NotServingError.text:
+    if isinstance(error, ConnectError | QuotaExceededError | RateLimitedError) or error.text == NotServingError.text:
         return False
     return error.code in (*SERVER_FAILED, Code.RESOURCE_EXHAUSTED)
 

@@ -1,28 +1,35 @@
-"""``top``: the most frequently changed keys."""
+"""``top``: the most frequently changed keys, and the busiest users."""
 
 from __future__ import annotations
 
+import itertools
 import os
 from collections import Counter, deque
 from collections.abc import Iterable
+from contextlib import suppress
 from dataclasses import dataclass, field
 from shutil import get_terminal_size
 from typing import Final
 
 import click
 from twisted.internet.defer import CancelledError
-from twisted.internet.task import LoopingCall
+from twisted.internet.task import LoopingCall, deferLater
 from twisted.python.failure import Failure
 
+from twistedkv.admin.quotas import read_quotas
 from twistedkv.cli.arguments import separator_option
-from twistedkv.cli.command import Command
+from twistedkv.cli.command import Command, settings
+from twistedkv.cli.failures import CommandError, Status
 from twistedkv.cli.keyspace.listing import split_key
 from twistedkv.cli.options import Duration
-from twistedkv.cli.output import write_lines
+from twistedkv.cli.output import show, write_lines
+from twistedkv.cli.quotas.views import busiest_users, subject_value, user_lines
 from twistedkv.cli.session import connected
 from twistedkv.cli.terminal import is_rich, live, printable, table_lines
+from twistedkv.client import methods
 from twistedkv.client.kv.watcher import Watcher
 from twistedkv.client.transport.channel import Channel
+from twistedkv.errors import PermissionDeniedError
 from twistedkv.gocompat.sizes import size_text
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.keys import prefix_range
@@ -30,6 +37,7 @@ from twistedkv.pb.kv_pb2 import Event
 
 _WINDOW: Final = 10  # intervals over which the rates are averaged
 _MAX_ROWS: Final = 20  # without a terminal
+_MIN_INTERVAL_S: Final = 0.1  # between two requests for the users
 _TITLES: Final = ("NAME", "PUTS/S", "DELETES/S", "BYTES/S", "CHANGES")
 
 
@@ -86,17 +94,30 @@ class Activity:
 @separator_option
 @click.option("--interval", "interval_s", type=Duration(), default="1s", show_default=True, help="Update interval.")
 @click.option("--count", type=click.IntRange(min=1), help="Exit after this number of updates.")
+@click.option("--users", is_flag=True, help="Show what each user uses of the member, against its limits.")
 @connected
-async def top(channel: Channel, prefix: str, depth: int, separator: str, interval_s: float, count: int | None) -> None:
-    """Show the most frequently changed keys until you press Ctrl-C.
+async def top(
+    channel: Channel, prefix: str, depth: int, separator: str, interval_s: float, count: int | None, users: bool = False
+) -> None:
+    """Show the most frequently changed keys, or the busiest users, until you press Ctrl-C.
 
     Watches all keys that start with PREFIX, and groups them by their first levels.
+
+    With --users, it shows the requests, watches and leases of each user at the first member of --endpoints that
+    responds. The rates are averages of the last seconds.
 
     \b
     Examples:
       tkv top
       tkv top /registry/ --depth=1 --interval=5s
+      tkv top --users
     """
+    if users:
+        if prefix:
+            raise CommandError("--users takes no prefix", Status.BAD_ARGUMENTS, "`tkv quota list` shows prefixes")
+        with suppress(CancelledError):  # by Ctrl-C
+            await _follow_users(channel, interval_s, count)
+        return
     activity = Activity(os.fsencode(prefix), separator.encode(), depth, interval_s)
 
     start, end = prefix_range(activity.prefix)
@@ -133,3 +154,30 @@ async def top(channel: Channel, prefix: str, depth: int, separator: str, interva
             watcher.cancel()
     for failure in failures:
         failure.raiseException()
+
+
+async def _follow_users(channel: Channel, interval_s: float, count: int | None) -> None:
+    is_enabled = False
+    with live(otherwise=lambda lines: write_lines([*lines, ""])) as display:
+        for shown in itertools.count(1):
+            report = await read_quotas(channel, ask_others=False)
+            users = busiest_users(report)
+            is_enabled = is_enabled or await _has_authentication(channel)
+            if not is_enabled:
+                hint = "`tkv top` shows the busiest keys; `tkv help security` shows how to enable authentication"
+                raise CommandError("authentication is disabled, so requests have no users", hint=hint)
+            if settings().write_out == "simple":
+                rows = max(get_terminal_size().lines - 4, 1) if is_rich() else _MAX_ROWS
+                display(user_lines(users[:rows]) if users else ["No users yet."])
+            else:
+                show(None, [], [subject_value(each) for each in users])
+            if shown == count:
+                return
+            await deferLater(channel.reactor, max(interval_s, _MIN_INTERVAL_S))
+
+
+async def _has_authentication(channel: Channel) -> bool:
+    try:
+        return (await channel.unary(methods.AUTH_STATUS, pb.AuthStatusRequest())).enabled
+    except PermissionDeniedError:
+        return True

@@ -63,6 +63,8 @@ async def revert(
     Keys with a live lease, such as locks, are skipped, and so are deleted keys whose lease has ended. The exit status
     is then 1, unless you pass --without-leases.
 
+    The preview does not hide secrets. In a pipe or a file, it has all changes.
+
     \b
     Examples:
       tkv revert /config/theme --to="1 hour ago"

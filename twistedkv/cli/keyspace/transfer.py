@@ -112,7 +112,7 @@ async def _batches(source: Source, path: Path) -> AsyncIterator[Sequence[KeyValu
 @click.option("-y", "--yes", is_flag=True, help="Import without a preview or confirmation.")
 @click.option("--dry-run", is_flag=True, help="Only show what would change.")
 @click.option("--from", "old", default="", metavar="PREFIX", help="Import only keys that start with this prefix.")
-@click.option("--to", "new", metavar="PREFIX", help="Replace the prefix of --from with this prefix.")
+@click.option("--to", "new", metavar="PREFIX", help="Replace the prefix of --from with this prefix, or add it.")
 @click.option(
     "--with-leases/--without-leases",
     default=None,
@@ -135,6 +135,19 @@ def import_(file: str, old: str, new: str | None, nested: str | None, **chosen: 
 
     Keys that had a lease in the export, and existing keys with a live lease, are skipped. The exit status is then 1,
     unless you pass --without-leases.
+
+    \b
+    Settings become these keys:
+      YAML, TOML   one for each value, such as db/host and hosts/0
+      JSON         one for each name; nested objects need --nested
+      INI          section/name; [DEFAULT] is an ordinary section, and quotes
+                   and comments after a value are part of the value
+      .properties  one for each name, with Java's escape sequences decoded
+      .env         one for each variable; $NAME is not expanded
+
+    Values are stored as written, so 1.10, 010 and no stay as they are. Escape sequences in double quotes are decoded.
+    If a key occurs twice, the last value wins. The suffixes .toml, .ini and .properties select that syntax. Otherwise
+    the content decides, and a file with sections is read as INI only if it is not valid TOML.
 
     \b
     Examples:

@@ -28,7 +28,7 @@ from twistedkv.cli.output import show_response
 from twistedkv.cli.session import ask, ask_first_server, run_connected
 from twistedkv.client import methods
 from twistedkv.client.transport.retry import is_transient
-from twistedkv.errors import Code, CompactedError, KVError
+from twistedkv.errors import Code, CompactedError, KVError, RateLimitedError
 from twistedkv.gocompat.durations import parse_duration_s
 from twistedkv.gocompat.words import parse_int
 from twistedkv.pb import rpc_pb2 as pb
@@ -323,7 +323,8 @@ async def _get_stream(channel: Channel, request: pb.RangeRequest) -> pb.RangeRes
         async for response in stream:
             joined.MergeFrom(response.range_response)
     except KVError as error:
-        if error.code != Code.UNIMPLEMENTED and not is_transient(error):  # otherwise, try another server
+        # A Range tries another server, and waits for the user's rate.
+        if error.code != Code.UNIMPLEMENTED and not is_transient(error) and not isinstance(error, RateLimitedError):
             raise
         return await channel.unary(methods.RANGE, request)
     return joined

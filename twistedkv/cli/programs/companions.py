@@ -8,6 +8,7 @@ witness calls the guard off. SIGKILL for tkv's whole group also kills the witnes
 has a group of its own.
 
 Both are shells because a second Python would need many times the memory. Without /bin/sh, tkv works without them.
+Under a terminal, it then takes SIGINT and SIGQUIT for keys that the program has received, too.
 """
 
 from __future__ import annotations

@@ -2,6 +2,8 @@
 
 After tkv was killed, the guard in ``companions.py`` runs this file as a script. So it imports only the standard
 library.
+
+On macOS, a process that has lost its parent before the stop is found only if it is in the program's process group.
 """
 
 from __future__ import annotations

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import signal
+import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass
@@ -23,6 +24,9 @@ from twistedkv.waiting.deferreds import first_of
 _SUSPENDING: Final = frozenset({signal.SIGTSTP, signal.SIGTTIN, signal.SIGTTOU})
 # These do not end a process by default. Only BSD and macOS have SIGINFO.
 _HARMLESS: Final = _SUSPENDING | {signal.SIGCONT, signal.SIGWINCH, signal.SIGURG, getattr(signal, "SIGINFO", 0)}
+# How much later than the witness our handler may learn of a signal. The kernel gives a signal to any thread, which may
+# then have to wait for a core. There is a limit, because we can miss a signal of job control while we are suspended.
+_LATE_HANDLER_S: Final = 2
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,7 +62,7 @@ class SignalInbox:
         self._program: Program | None = None
         self._unsorted: list[int] = []  # signals of which we do not know yet whether the program has them, too
         self._is_sorting = False
-        self._witnessed: set[int] = set()  # signals to the whole group for which our handler has yet to run
+        self._witnessed_s: dict[int, float] = {}  # signals to the whole group for which our handler has yet to run
         self._stop_signal: int = signal.SIGTERM
         self._fatal_signal: int | None = None
         self._had_terminal = False
@@ -160,17 +164,18 @@ class SignalInbox:
 
     def _sort(self) -> None:
         """Find out which signals the program has received, too, and queue them all."""
+        oldest_s = time.monotonic() - _LATE_HANDLER_S
+        witnessed_s = {number: at_s for number, at_s in self._witnessed_s.items() if at_s > oldest_s}
         numbers: list[int] = []
         while self._unsorted:  # the answer can include signals that arrive while we ask
             arrived, self._unsorted = self._unsorted, []
             numbers += arrived
             if self._program is not None:
-                self._witnessed |= self._program.group_signals()
-        delivered = self._witnessed.intersection(numbers)
-        self._witnessed -= delivered
+                witnessed_s |= dict.fromkeys(self._program.group_signals(), time.monotonic())
+        delivered = witnessed_s.keys() & numbers
+        self._witnessed_s = {number: at_s for number, at_s in witnessed_s.items() if number not in delivered}
         for number in numbers:
             self._reactor.callFromThread(self._queue.put, _Arrival(number, number in delivered))
-        self._reactor.callFromThread(self._witnessed.clear)  # by then, the handler has run for all that have arrived
         if delivered & _SUSPENDING:
             suspend(min(delivered & _SUSPENDING))  # the shell waits for us, and not for the program
 

@@ -52,7 +52,11 @@ def reading_instances(name: str = "") -> Iterator[None]:
 )
 @connected
 async def list_instances(channel: Channel, name: str, tags: Sequence[str], state: str | None) -> None:
-    """List the instances of all services, or of one, and how they are doing."""
+    """List the instances of all services, or of one, and how they are doing.
+
+    The state is passing, failing, maintenance or leaving. An instance that is not passing is shown with the time since
+    then, and with its check's last output or the reason for the maintenance.
+    """
     log_to_terminal()
 
     def on_denied() -> None:

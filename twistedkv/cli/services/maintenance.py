@@ -56,7 +56,8 @@ async def disable(channel: Channel, name: str, addresses: Sequence[str], reason:
     """Take instances out for maintenance, from any machine.
 
     They get no requests until they are enabled, even if they restart. Their programs and checks go on. An ADDRESS
-    without a port means all instances of the service on that host.
+    without a port means all instances of the service on that host. The command waits up to five seconds for the
+    instances to react, and then prints their states.
     """
     if len(reason) > MAX_REASON_LENGTH:
         raise CommandError(f"a reason can have {MAX_REASON_LENGTH} characters", ExitStatus.BAD_ARGUMENTS)

@@ -3,6 +3,8 @@
 A new file is renamed to it, so that a reader never sees half of a change. It is overwritten in place only where that
 cannot be done or would lose something: it is a mount point, its directory is read-only, it has other hard links, or
 this process cannot give its access rules to a new file.
+If the directory is read-only, the hidden files and the file for ``--check`` are in a private temporary directory.
+If this process can neither copy the rules nor write the file, the new file gives nobody else more access.
 """
 
 from __future__ import annotations

@@ -34,7 +34,7 @@ _INSTANCE_FLAGS: Final = ("--tag", "--meta", "--weight", "--check")  # and all t
 )
 @click.argument("words", nargs=-1, metavar="[NAME ADDRESS] [-- PROGRAM...]")
 @click.option("--file", metavar="FILE", help="Register the instances in this YAML file instead, and follow it.")
-@click.option("--tag", "tags", multiple=True, metavar="TAG", help="A label for the instance. Can be repeated.")
+@click.option("--tag", "tags", multiple=True, metavar="TAG", help="A label without commas. Can be repeated.")
 @click.option("--meta", multiple=True, metavar="NAME=VALUE", help="Metadata of the instance. Can be repeated.")
 @click.option("--weight", type=int, default=1, show_default=True, help="Its share of the requests.")
 @click.option(
@@ -45,9 +45,20 @@ _INSTANCE_FLAGS: Final = ("--tag", "--meta", "--weight", "--check")  # and all t
     help="An http(s)://, tcp:// or grpc(s):// URL, or a shell command. Can be repeated; all must pass.",
 )
 @click.option("--check-interval", type=Duration(), default="1s", show_default=True, help="Time between two checks.")
-@click.option("--check-timeout", type=Duration(), default="1s", show_default=True, help="Time limit of a check.")
+@click.option(
+    "--check-timeout",
+    type=Duration(),
+    default="1s",
+    show_default=True,
+    help="Time limit of a check. A command's process group is then killed.",
+)
 @click.option("--check-failures", type=int, default=2, show_default=True, help="Failures in a row that count.")
-@click.option("--check-header", multiple=True, metavar="'NAME: VALUE'", help="For HTTP and gRPC. Can be repeated.")
+@click.option(
+    "--check-header",
+    multiple=True,
+    metavar="'NAME: VALUE'",
+    help="For HTTP and gRPC checks. Host is also the name that the certificate must have. Can be repeated.",
+)
 @click.option("--check-cacert", metavar="FILE", help="CA of an https:// check, instead of the system's.")
 @click.option("--check-insecure", is_flag=True, help="Do not verify the certificate of an https:// check.")
 @click.option("--ttl", type=Wait(), default="10s", show_default=True, help="How long a killed instance stays.")
@@ -56,10 +67,19 @@ _INSTANCE_FLAGS: Final = ("--tag", "--meta", "--weight", "--check")  # and all t
 def register(words: Sequence[str], file: str | None, **options: Any) -> None:
     """Keep an instance registered while PROGRAM runs and the check passes.
 
-    Without PROGRAM, this runs until it is stopped. On SIGTERM or SIGINT, the instance leaves first, so that no new
-    requests are sent to it, and then the program is stopped. Other signals and the exit status are passed on.
+    NAME has lower-case letters, digits and dashes. ADDRESS is the host and port by which others reach the instance.
+    Without a check, it is registered at once, possibly before the program listens. Without PROGRAM, this runs until it
+    is stopped.
 
-    With --file, one process registers many instances. It reads the file again when that changes, and on SIGHUP:
+    On SIGTERM or SIGINT, the instance leaves first, so that no new requests are sent to it, and then the program is
+    stopped. A second signal ends the drain early. After SIGQUIT the program gets SIGQUIT, which is how nginx finishes
+    its requests. Ctrl-C in a terminal reaches it at once. Other signals and the exit status are passed on.
+
+    If a second tkv registers the same name and address, it takes over once its checks pass. The first one takes the
+    instance back when the second one ends.
+
+    With --file, one process registers many instances; `tkv help services` has all fields. It reads the file again when
+    that changes, and on SIGHUP. If the file becomes missing, empty or invalid, the instances stay as they are.
 
     \b
       services:

@@ -72,10 +72,23 @@ async def render_command(
 ) -> None:
     """Write a file from a template, and keep it current.
 
-    PROGRAM runs whenever the file has changed. The template is in Jinja2, and can call key(NAME, DEFAULT),
-    keys(PREFIX), service(NAME, TAG) and services(), which all see the same revision, env(NAME, DEFAULT), and the
-    filters json, yaml, shell, base64, from_json and from_base64. It can include files from its directory. If the
-    template, the check or the program fails, the old file stays. OUTPUT - is standard output.
+    The file is replaced only if it differs, and PROGRAM then runs. If the template, the check or the program fails, the
+    old file stays or comes back. A first file stays even if the program fails. If tkv is killed before the program has
+    run, its next start runs it. OUTPUT - is standard output.
+
+    The template is in Jinja2, and can call key(NAME, DEFAULT), keys(PREFIX), service(NAME, TAG) and services(), which
+    all see the same revision, env(NAME, DEFAULT), and the filters json, yaml, shell, base64, from_json and from_base64.
+    It can include files from its directory. Errors show *** instead of values.
+
+    A line that has only {% ... %} tags and comments vanishes, except for {% raw %}. A line with text keeps its line
+    end, unless -%} removes it. A line that begins with a tag and ends with text loses its indentation, unless the tag
+    begins with {%+. Jinja2 takes {# for a comment, so put a shell's ${#list} between {% raw %} and {% endraw %}.
+
+    These templates write a binary file, from a key in Base64, and from a key with the bytes themselves:
+
+    \b
+      {{ key("keystore") | from_base64 -}}
+      {{ key("keystore") | base64 | from_base64 -}}
     """
     log_to_terminal()
     if output == "-":

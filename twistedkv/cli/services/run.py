@@ -183,12 +183,18 @@ def run(
 ) -> None:
     """Run a program with keys as its environment variables.
 
-    Below the prefix settings/shop/, the key settings/shop/db/pool-size becomes DB_POOL_SIZE. Signals and the exit
-    status are passed on. A signal does not change the variables of a running program; it is for one that reads the keys
-    itself.
+    Below the prefix settings/shop/, the key settings/shop/db/pool-size becomes DB_POOL_SIZE. A prefix that ends in a
+    letter or digit gets a /. If no server answers at the start, the program is not started. Signals and the exit status
+    are passed on. The signal of --on-change does not change the variables of a running program; it is for one that
+    reads the keys itself. An invalid change is reported, and the program goes on as it is.
 
-    Instances restart one after the other, on any number of machines. If the program fails with the new variables, it
-    gets the previous ones back.
+    With --on-change restart, instances restart one after the other, on any number of machines. If the program fails
+    with the new variables, or is not ready in time, it gets the previous ones back until the next change, and the next
+    instance tries. If it fails with those too, tkv exits with its status.
+
+    The instances take turns by the lock service-restarts/GROUP. If the tkv that has it is killed or cut off, the next
+    one goes on after 10 seconds. An instance that may not write there, or has had no cluster for 5 minutes, restarts
+    without the lock after a random time of up to six times --restart-pause, so restarts can overlap.
     """
     if not program or "" in prefixes:
         raise CommandError("specify a prefix and a program: run --env PREFIX -- PROGRAM", Status.BAD_ARGUMENTS)

@@ -51,7 +51,18 @@ async def serve(
     """Answer questions about services, by DNS and HTTP.
 
     The answers come from memory, and stay as they were while the cluster is down. Anybody who can reach the addresses
-    can read all services.
+    can read all services. Until the services have been read once, the answers are SERVFAIL and 503, so that clients
+    keep what they know. `tkv help services` lists the names and paths.
+
+    Give --dns a single address: with 0.0.0.0, an answer by UDP can come from the wrong one, and is then dropped. Such
+    an answer is as large as the client allows, but at most 1,232 bytes for a client with a public address.
+
+    Instances that are registered by host name are looked up with this machine's resolver. A service with one such host
+    gets a CNAME and the host's addresses, and one with several hosts gets the addresses of all. Ask for their SRV
+    records as _db._tcp.service.internal, because a resolver may follow the CNAME of db.service.internal.
+
+    On loopback, a browser must use localhost or an IP address, or it gets 421. That keeps foreign pages from reading
+    the services by DNS rebinding. A reverse proxy for browsers has to send such a Host, too.
     """
     # twisted.names is slow to import.
     from twistedkv.cli.services.dns.hosts import look_up_in_thread

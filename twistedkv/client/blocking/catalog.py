@@ -19,10 +19,10 @@ T = TypeVar("T")
 
 
 class BlockingCatalog:
-    """The instances of one service or of all, always up to date, and kept through outages like a :class:`Catalog`.
+    """The instances of one service or of all services, kept up to date.
 
-    It begins with a ``with`` block, or when it is first read, and then lasts as long as the process. A process that is
-    forked later reads the services again.
+    It needs no ``with`` block. Without one, it starts when it is first read, and lasts as long as the process. A
+    process that is forked later reads the services again.
 
     Args:
         connect: returns the thread and the client of this process.
@@ -87,7 +87,8 @@ class BlockingCatalog:
         """Wait for the next change of a service, or without a name, of any service.
 
         Args:
-            index: from :meth:`index`, or :attr:`latest_index` without a name. A change since then counts, too.
+            index: an earlier result of :meth:`index`, or of :attr:`latest_index` without a name. If there has been a
+                change since then, the call returns at once.
 
         Raises:
             TimeoutError: nothing has changed within ``timeout_s``.

@@ -45,18 +45,23 @@ T = TypeVar("T")
 
 
 class BlockingClient:
-    """A :class:`Client` for Flask, Django and scripts: ``with BlockingClient("https://10.0.0.1:2379") as kv``.
+    """A client for Flask, Django and scripts: ``with BlockingClient("https://10.0.0.1:2379") as kv``.
 
-    Its methods have the same names and arguments, and return when they are done. Ctrl-C ends them. Any number of
-    threads can share one client. After a fork, the client works in both processes, each with connections of its own.
+    It takes the arguments of :class:`Client`, except ``reactor``. Its methods return when they are done, and Ctrl-C
+    interrupts them. They return :class:`BlockingLock` instead of :class:`Lock`, and so on, which you use with ``with``
+    and ``for`` instead of ``async with`` and ``async for``. ``scan`` returns a plain iterator.
+
+    Any number of threads can share one client. After a fork, the client works in both processes, each with its own
+    connections. Leases, locks and other objects that are used in a ``with`` block stay with the process that started
+    them.
 
     Args:
         endpoints: URLs of the cluster's servers, also as a list or with commas; the next one is used when one fails.
             Without any, the client finds its servers as ``tkv`` does: by variables, the profile, or on this machine.
-        ca_file: certificates of authorities to trust, instead of the system's.
-        cert_file, key_file: the client's certificate.
-        user, password: for a cluster with authentication.
-        timeout_s: for each call, with all its attempts.
+        ca_file: the certificates of the authorities to trust, instead of the system's.
+        cert_file, key_file: the client's certificate and private key.
+        user, password: the credentials for a cluster with authentication.
+        timeout_s: the time limit for each call, including all its attempts.
         tls: Twisted's TLS options instead of the files, as for :class:`Client`.
     """
 
@@ -88,7 +93,14 @@ class BlockingClient:
     # --- keys --------------------------------------------------------------------------------------------------------
 
     def get(self, key: str | bytes, revision: int = 0) -> KeyValue | None:
-        """A key's value, with its revisions; None if it does not exist. ``revision``: read an older value."""
+        """Return a key with its value and its revisions, or None if the key does not exist.
+
+        Args:
+            revision: read the key as it was at this revision; 0 means now.
+
+        Raises:
+            CompactedError: the revision is no longer in the history.
+        """
         return self._run(lambda kv: kv.get(key, revision))
 
     @overload
@@ -96,23 +108,37 @@ class BlockingClient:
     @overload
     def get_text(self, key: str | bytes, default: T) -> str | T: ...
     def get_text(self, key: str | bytes, default: object = None) -> Any:
-        """A key's value as a string, or ``default`` if it does not exist. Raises a ValueError if it is not UTF-8."""
+        """Return a key's value as a string, or ``default`` if the key does not exist.
+
+        Raises:
+            ValueError: the value is not UTF-8.
+        """
         return self._run(lambda kv: kv.get_text(key, default))
 
     def get_json(self, key: str | bytes, default: object = None) -> Any:
-        """What a key's JSON means, or ``default`` if it does not exist. Raises a ValueError if it is not JSON."""
+        """Return a key's value decoded from JSON, or ``default`` if the key does not exist.
+
+        Raises:
+            ValueError: the value is not JSON.
+        """
         return self._run(lambda kv: kv.get_json(key, default))
 
     def get_prefix(self, prefix: str | bytes, revision: int = 0, *, limit: int = 0, keys_only: bool = False) -> Pairs:
-        """The keys that start with ``prefix``: all, or the first ``limit``. With ``keys_only``, values are empty."""
+        """Return the keys that start with ``prefix``, with their values.
+
+        Args:
+            revision: read the keys as they were at this revision; 0 means now.
+            limit: return at most this many keys; 0 means all.
+            keys_only: leave the values empty.
+        """
         return self._run(lambda kv: kv.get_prefix(prefix, revision, limit=limit, keys_only=keys_only))
 
     def count(self, prefix: str | bytes = "", revision: int = 0) -> int:
-        """The number of keys that start with ``prefix``."""
+        """Return the number of keys that start with ``prefix``, now or at ``revision``."""
         return self._run(lambda kv: kv.count(prefix, revision))
 
     def scan(self, prefix: str | bytes = "", revision: int = 0, *, keys_only: bool = False) -> Iterator[KeyValue]:
-        """Like :meth:`get_prefix`, for any number of keys: they are read while the program iterates over them."""
+        """Like :meth:`get_prefix`, but the keys need not fit in memory: they are read while you iterate over them."""
         thread, client = self._connect()
         for page in thread.iterate(Iteration(client.scan(prefix, revision, keys_only=keys_only).pages())):
             yield from page
@@ -125,7 +151,21 @@ class BlockingClient:
         *,
         ttl_s: int | timedelta | None = None,
     ) -> int:
-        """Set a key, and return the revision of this change. It is deleted when ``lease`` ends, or after ``ttl_s``."""
+        """Set a key, and return the revision of this change.
+
+        With ``ttl_s``, the key gets a lease of its own. The next write with ``ttl_s`` revokes that lease, and so does
+        :meth:`delete`, in whichever process they run, unless you have attached other keys to the lease. The lease stays
+        until it expires if the key is removed or overwritten in another way, if the answer to the write is lost, or if
+        the user may not read the key.
+
+        Args:
+            lease: delete the key when this lease ends.
+            ttl_s: delete the key after this time, unless it is put again. You cannot combine this with ``lease``.
+
+        Raises:
+            KVError: the write has failed. If ``code`` is ``UNAVAILABLE`` or ``DEADLINE_EXCEEDED``, it may still have
+                been applied, except after a :class:`ConnectError`.
+        """
         return self._run(lambda kv: kv.put(key, value, lease, ttl_s=ttl_s))
 
     def put_json(
@@ -136,22 +176,27 @@ class BlockingClient:
         *,
         ttl_s: int | timedelta | None = None,
     ) -> int:
-        """Like :meth:`put`, with the value as JSON."""
+        """Like :meth:`put`, but encode the value as JSON."""
         return self.put(key, to_json(value), lease, ttl_s=ttl_s)
 
     def update(
         self, key: str | bytes, function: Callable[[bytes | None], str | bytes], *, ttl_s: int | timedelta | None = None
     ) -> bytes:
-        """Set a key to what ``function`` makes of its value, or of None, and return that.
+        """Change a key atomically: pass its value to ``function``, write the result, and return the result.
 
-        The function is called again if another client changes the key meanwhile.
+        If another client changes the key in between, the function is called again, so it should have no other effects.
+        Nothing is written if the function raises an exception. Without ``ttl_s``, an unchanged value is not written
+        either.
 
         Args:
-            ttl_s: the key is deleted after this time from now, even if its value stays. None: it keeps its lease.
+            function: gets the value, or None if the key does not exist, and returns the new value. It cannot be
+                ``async``.
+            ttl_s: delete the key after this time from now, even if its value stays the same. By default, the key keeps
+                its lease, and so its time to live.
 
         Raises:
-            ContentionError: that has happened a hundred times. Nothing was written.
-            KVError: as for :meth:`put`; after UNAVAILABLE or DEADLINE_EXCEEDED, the value may have been written.
+            ContentionError: other clients have changed the key during each of 100 attempts. Nothing was written.
+            KVError: the write has failed, as in :meth:`put`. It is not repeated, so a change is never applied twice.
         """
         thread, client = self._connect()
         ttl_s = None if ttl_s is None else checked_ttl(ttl_s)
@@ -175,7 +220,7 @@ class BlockingClient:
         return json.loads(self.update(key, on_json(key, function, default), ttl_s=ttl_s))
 
     def delete(self, key: str | bytes) -> bool:
-        """Delete a key. Returns whether it existed."""
+        """Delete a key, and return whether it existed."""
         return self._run(lambda kv: kv.delete(key))
 
     def delete_prefix(self, prefix: str | bytes) -> int:
@@ -185,7 +230,13 @@ class BlockingClient:
     def txn(
         self, when: Iterable[Compare] = (), then: Sequence[RequestOp] = (), otherwise: Sequence[RequestOp] = ()
     ) -> Outcome:
-        """Check conditions and change keys in one step; :class:`~twistedkv.client.kv.txn.Key` makes both."""
+        """Check conditions and change keys in one atomic step. :class:`Key` makes the conditions and operations.
+
+        Args:
+            when: the conditions.
+            then: the operations to execute if all conditions hold.
+            otherwise: the operations to execute if a condition does not hold.
+        """
         return self._run(lambda kv: kv.txn(when, then, otherwise))
 
     def watch(
@@ -203,11 +254,23 @@ class BlockingClient:
     # --- history -----------------------------------------------------------------------------------------------------
 
     def times(self, revisions: Iterable[int]) -> dict[int, datetime]:
-        """When revisions were reached, to the second. Those whose time is unknown are left out."""
+        """Return the time of each revision, to the second. Revisions whose time is unknown are left out.
+
+        Raises:
+            NoTimesError: the server does not record times, for example because it is etcd.
+        """
         return self._run(lambda kv: kv.times(revisions))
 
     def revision_at(self, moment: datetime) -> int:
-        """The last revision at a moment, to the second, for example to read an old value with :meth:`get`."""
+        """Return the revision that was current at a time, to the second, to read an old value with :meth:`get`.
+
+        Args:
+            moment: the time. Without a time zone, it is local time.
+
+        Raises:
+            TooEarlyError: the server's history does not go back that far.
+            NoTimesError: the server does not record times, for example because it is etcd.
+        """
         return self._run(lambda kv: kv.revision_at(moment))
 
     # --- coordination ------------------------------------------------------------------------------------------------
@@ -225,17 +288,20 @@ class BlockingClient:
         ttl_s: int | timedelta = 10,
         timeout_s: float | timedelta | None = None,
     ) -> BlockingLock:
-        """A lock that is lost when ``lease`` ends. Without one, it has a lease of its own while it is held.
+        """Return a lock that only one client can hold at a time. A ``with`` or ``async with`` block acquires it.
+
+        The lock stores its keys below ``NAME/``. Do not put other keys there.
 
         Args:
-            ttl_s: of its own lease: how long the lock remains if this program crashes.
-            timeout_s: how long to wait for the lock before a TimeoutError; None: for ever.
+            lease: the lock is lost when this lease ends. By default, the lock has a lease of its own while it is held.
+            ttl_s: the TTL of the lock's own lease, which is how long the lock remains if this program crashes.
+            timeout_s: how long to wait for the lock before raising ``TimeoutError``; None means no limit.
         """
         thread, client = self._connect()
         return BlockingLock(thread, client.lock(name, lease, ttl_s=ttl_s, timeout_s=timeout_s))
 
     def election(self, name: str | bytes, lease: GrantedLease | None = None) -> BlockingElection:
-        """An election. Without a lease, one can only observe it."""
+        """Return an election. Without a lease, you can only observe it. Most programs should use :meth:`leading`."""
         thread, client = self._connect()
         return BlockingElection(thread, client.election(name, lease))
 
@@ -262,10 +328,10 @@ class BlockingClient:
     def mirror_text(
         self, prefix: str | bytes, on_change: Callable[[str, str | None], object] | None = None
     ) -> BlockingDecodedMirror[str]:
-        """Like :meth:`mirror`, with strings, and with keys that lack the prefix.
+        """Like :meth:`mirror`, but the values are strings, and the keys are strings without the prefix.
 
         Args:
-            on_change: gets such a key and its new value, or None if it has none any more.
+            on_change: called with such a key and its new value, or with None if the key no longer has a value.
         """
         return BlockingDecodedMirror(self.mirror, prefix, bytes.decode, on_change)
 
@@ -294,7 +360,7 @@ class BlockingClient:
         return BlockingRegistration(thread, client.register(key, value, ttl_s, check=check))
 
     def services(self, name: str = "", tag: str = "") -> list[Instance]:
-        """The instances of a service, or of all services, optionally only those with a tag."""
+        """Return the passing instances of a service, or of all services, optionally only those with a tag."""
         return self._run(lambda kv: kv.services(name, tag))
 
     def catalog(self, name: str = "") -> BlockingCatalog:
@@ -304,7 +370,12 @@ class BlockingClient:
     # --- other calls -------------------------------------------------------------------------------------------------
 
     def call(self, method: Method[Q, R], request: Q) -> R:
-        """Call any unary method of etcd's API, as listed in :mod:`twistedkv.client.methods`."""
+        """Send a gRPC request that has no method of its own, and return the response. Streams are not supported.
+
+        Args:
+            method: a constant from :mod:`twistedkv.client.methods`, such as ``MEMBER_LIST``.
+            request: a message from :mod:`twistedkv.pb.rpc_pb2`, such as ``MemberListRequest()``.
+        """
         return self._run(lambda kv: kv.call(method, request))
 
     def close(self) -> None:

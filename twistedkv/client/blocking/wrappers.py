@@ -58,10 +58,11 @@ class _Block(Generic[Wrapped]):
 
 
 class BlockingChanges(_Block[Changes]):
-    """Changes of keys: ``for change in changes``. After a lost connection, none is missing or repeated.
+    """A watch, which yields each :class:`Change` in order: ``for change in changes``.
 
-    ``with`` waits until the server has created the watch, so that no later change is missed. Without it, the watch
-    begins and ends with the iteration. Another thread can end the iteration by :meth:`close`.
+    After a lost connection, no change is missing or repeated. ``with`` waits until the server has created the watch, so
+    that no later change is missed. Without it, the watch begins and ends with the iteration. Another thread can end the
+    iteration with :meth:`close`.
 
     Raises:
         CompactedError: the changes since ``revision`` were compacted. Read the keys, and watch from their revision.
@@ -83,7 +84,7 @@ class BlockingChanges(_Block[Changes]):
 
 
 class BlockingLease(_Block[Lease]):
-    """A lease that keeps itself alive: ``with lease``."""
+    """A lease that renews itself. ``with`` grants it, and revokes it at the end of the block."""
 
     @property
     def id(self) -> int:
@@ -118,16 +119,16 @@ class BlockingLease(_Block[Lease]):
 
 
 class BlockingLock(_Block[Lock]):
-    """A lock that belongs to a lease: ``with lock``."""
+    """A lock that only one client holds at a time. ``with`` acquires it, and releases it at the end of the block."""
 
     @property
     def is_held(self) -> bool:
-        """Whether we have acquired the lock, and its lease is alive. For writes, use :attr:`held`."""
+        """Whether this client has acquired the lock, and its lease is alive. To guard writes, use :attr:`held`."""
         return not self._thread.is_inherited and self._wrapped.is_held
 
     @property
     def held(self) -> Compare:
-        """A condition for transactions: refuse them if we have lost the lock, even if we don't know that yet."""
+        """A condition for :meth:`Client.txn` that fails once the lock is lost, even if this client has not noticed."""
         return self._wrapped.held
 
     @property
@@ -136,16 +137,16 @@ class BlockingLock(_Block[Lock]):
         return self._wrapped.revision
 
     def acquire(self, timeout_s: float | timedelta | None = None) -> None:
-        """Wait until we hold the lock.
+        """Wait until this client holds the lock.
 
         Raises:
-            TimeoutError: another program still holds it after ``timeout_s``.
+            TimeoutError: another program still holds the lock after ``timeout_s``.
             LockLostError: the lease has expired.
         """
         self._thread.run(self._wrapped.acquire, timeout_s)
 
     def release(self) -> None:
-        """Let the next client have the lock. Does nothing if it was lost."""
+        """Let the next client have the lock. This does nothing if the lock was lost."""
         self._thread.run(self._wrapped.release)
 
 
@@ -165,7 +166,7 @@ class BlockingElection:
         return self._election.revision
 
     def campaign(self, value: str | bytes, timeout_s: float | timedelta | None = None) -> None:
-        """Wait until we lead. ``value`` is shown to other clients, for example our address.
+        """Wait until this client is the leader. Other clients then see ``value``, for example its address.
 
         Raises:
             TimeoutError: another program still leads after ``timeout_s``.
@@ -174,18 +175,22 @@ class BlockingElection:
         self._thread.run(lambda: self._election.campaign(value), timeout_s)
 
     def proclaim(self, value: str | bytes) -> None:
-        """Change our value without another election."""
+        """Change the leader's value without another election.
+
+        Raises:
+            NotElectedError: this client is not the leader.
+        """
         self._thread.run(lambda: self._election.proclaim(value))
 
     def resign(self) -> None:
-        """Let the next candidate lead. Does nothing if we do not lead any more."""
+        """Let the next candidate lead. This does nothing if this client has already lost the leadership."""
         self._thread.run(self._election.resign)
 
     def leader(self) -> KeyValue:
-        """The leader's key, with the value that it has proclaimed.
+        """Return the leader's key, with the value that the leader has proclaimed.
 
         Raises:
-            NobodyElectedError: nobody leads.
+            NobodyElectedError: there is no leader.
         """
         return self._thread.run(self._election.leader)
 
@@ -195,7 +200,7 @@ class BlockingElection:
 
 
 class BlockingLeading(_Block[Leading]):
-    """Campaigns, and campaigns again whenever leadership was lost, until the end of the ``with`` block."""
+    """A candidate in an election, which campaigns again after each loss of leadership until the end of its block."""
 
     def __init__(self, thread: LoopThread, wrapped: Leading) -> None:
         super().__init__(thread, wrapped)
@@ -203,7 +208,7 @@ class BlockingLeading(_Block[Leading]):
 
     @property
     def is_leader(self) -> bool:
-        """Whether we lead now. In a function that :meth:`run` has called: without interruption since then."""
+        """Whether this program leads. Inside :meth:`run`, it is true only if it has led ever since ``work`` began."""
         if self._thread.is_inherited:
             return False
         try:
@@ -214,28 +219,29 @@ class BlockingLeading(_Block[Leading]):
 
     @property
     def held(self) -> Compare:
-        """A condition for transactions: refuse them if we have lost the leadership, even if we don't know that yet.
+        """A condition for :meth:`Client.txn` that fails once the leadership is lost, even if that is not yet noticed.
 
         Raises:
-            NotElectedError: we do not lead.
+            NotElectedError: this program is not the leader.
         """
         return self._confirmed().held
 
     @property
     def revision(self) -> int:
-        """A fencing token: greater than that of every earlier leader.
+        """A fencing token, which is greater than that of every earlier leader.
 
         Raises:
-            NotElectedError: we do not lead.
+            NotElectedError: this program is not the leader.
         """
         return self._confirmed().revision
 
     def run(self, work: Callable[[], T]) -> T:
-        """Call ``work`` whenever we lead, and return its result.
+        """Call ``work`` while this program is the leader, and return its result.
 
-        A thread cannot be cancelled, so ``work`` has to notice when the leadership is lost: by :attr:`is_leader`, or
-        by :meth:`sleep`, which raises an exception then. It is called again if that happens before it has returned,
-        or if it fails because no server answers. Any other exception ends this method, too.
+        A thread cannot be cancelled, so ``work`` has to notice when the leadership is lost: it can check
+        :attr:`is_leader`, or wait with :meth:`sleep`, which then raises an exception. ``work`` is called again if the
+        leadership is lost before it has returned, or if it fails because no server answers. Any other exception ends
+        this method, too.
         """
         while True:
             self.when_leader()
@@ -260,10 +266,10 @@ class BlockingLeading(_Block[Leading]):
                 del self._running.revision
 
     def sleep(self, seconds: float | timedelta = 0) -> None:
-        """Wait like ``time.sleep``, but only as long as we lead.
+        """Wait like ``time.sleep``, but only as long as this program is the leader.
 
         Raises:
-            NotElectedError: we do not lead, or do not lead any more.
+            NotElectedError: this program is not the leader, or has lost the leadership during the wait.
         """
         if in_seconds(seconds) > 0 and self.is_leader:
             with suppress(TimeoutError):
@@ -272,18 +278,18 @@ class BlockingLeading(_Block[Leading]):
         self._confirmed()
 
     def when_leader(self, timeout_s: float | timedelta | None = None) -> None:
-        """Wait until we lead.
+        """Wait until this program is the leader.
 
         Raises:
-            TimeoutError: we do not lead after ``timeout_s``.
+            TimeoutError: it is not the leader after ``timeout_s``.
         """
         self._thread.run(self._wrapped.when_leader, timeout_s)
 
     def when_lost(self, timeout_s: float | timedelta | None = None) -> None:
-        """Wait until we do not lead.
+        """Wait until this program is not the leader.
 
         Raises:
-            TimeoutError: we still lead after ``timeout_s``.
+            TimeoutError: it is still the leader after ``timeout_s``.
         """
         self._thread.run(self._wrapped.when_lost, timeout_s)
 
@@ -326,11 +332,11 @@ class BlockingRegistration(_Block[Registration]):
 
 
 class BlockingMirror(Mapping[Any, bytes]):  # Any: see Mirror
-    """The keys with a prefix and their values, as a mapping that is always up to date.
+    """A read-only mapping of the keys with a prefix, which stays up to date.
 
-    It begins with a ``with`` block, or when it is first read, and then lasts as long as the process. A process that is
-    forked later gets a copy of its own, which has the parent's values if no server can be reached.
-    ``dict(mirror.items())`` does not change any more.
+    It needs no ``with`` block. Without one, it starts when it is first read, and lasts as long as the process. A
+    process that is forked later gets its own copy, which has the parent's values if no server can be reached.
+    ``on_change`` is called in a separate thread. For a copy that does not change, use ``dict(mirror.items())``.
 
     Args:
         connect: returns the thread and the client of this process.

@@ -19,7 +19,7 @@ from twisted.python.failure import Failure
 from twistedkv.client.kv.watcher import Watcher, cancel_error
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.retry import LASTING
-from twistedkv.errors import CompactedError, KVError
+from twistedkv.errors import CompactedError, KVError, QuotaExceededError
 from twistedkv.pb.keys import created_at, prefix_end
 from twistedkv.pb.kv_pb2 import Event, KeyValue
 from twistedkv.pb.methods import RANGE, TXN
@@ -51,8 +51,8 @@ class Contender:
 
     Attributes:
         key: our key in the queue. It exists while we have the lock or leadership, or wait for it.
-        revision: the create revision of our key; 0 while we are not in the queue. It is a fencing token: greater than
-            that of every earlier owner. A transaction that compares it is refused once our key is gone.
+        revision: a fencing token, which is greater than that of every earlier owner; 0 while this client neither owns
+            nor waits. It is the revision at which this client's key was created.
         header: of the last response that confirmed our key.
     """
 
@@ -153,8 +153,11 @@ async def until_deleted(channel: Channel, key: bytes, revision: int) -> None:
     """
     while True:
         try:
-            if await _sees_deletion(channel, key, revision):
-                return
+            try:
+                if await _sees_deletion(channel, key, revision):
+                    return
+            except QuotaExceededError:  # the user may have no more watches, so only reading shows the deletion
+                await deferLater(channel.reactor, _RETRY_S)
             found = await channel.unary(RANGE, RangeRequest(key=key, keys_only=True))
         except KVError as error:
             if error.code in LASTING:
@@ -182,6 +185,8 @@ async def puts(channel: Channel, request: WatchCreateRequest) -> AsyncGenerator[
     """Watch keys, and yield each put, until a key is deleted or the events are compacted."""
     with suppress(CompactedError), Watcher(channel, request) as watcher:
         async for response in watcher:
+            if response.canceled:
+                raise cancel_error(response)
             for event in response.events:
                 if event.type == Event.DELETE:
                     return

@@ -70,7 +70,7 @@ class Decoding(Mapping[str, V], Generic[Raw, V]):
         return f"<decoded {repr(self._raw)[1:]}"
 
     def copy(self) -> dict[str, V]:
-        """The keys and values at this moment."""
+        """Return a dictionary of the keys and values at this moment."""
         return {name: value for key, raw in self._raw.items() for name, value in self._entry(key, raw).items()}
 
     def items(self) -> ItemsView[str, V]:
@@ -83,12 +83,12 @@ class Decoding(Mapping[str, V], Generic[Raw, V]):
 
     @property
     def revision(self) -> int:
-        """The revision of the last change that it includes."""
+        """The revision of the last change that the mirror includes."""
         return self._raw.revision
 
     @property
     def is_current(self) -> bool:
-        """Whether it follows the cluster. If not, it has the last known values."""
+        """Whether the mirror follows the cluster; see :attr:`Mirror.is_current`."""
         return self._raw.is_current
 
     def _entry(self, key: bytes, value: bytes) -> dict[str, V]:
@@ -103,7 +103,10 @@ class Decoding(Mapping[str, V], Generic[Raw, V]):
 
 
 class DecodedMirror(Decoding[Mirror, V]):
-    """A :class:`Mirror` of text or JSON, whose keys are strings without the prefix."""
+    """A :class:`Mirror` of text or JSON, whose keys are strings without the prefix.
+
+    A malformed value is logged, and counts as missing. Each read decodes the value again, so you may change the result.
+    """
 
     @returns_deferred
     async def __aenter__(self) -> Self:

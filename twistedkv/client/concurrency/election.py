@@ -14,26 +14,29 @@ from twistedkv.pb.rpc_pb2 import WatchCreateRequest
 
 
 class NotElectedError(KVError):
-    """We do not lead, or do not lead any more."""
+    """This program is not the leader, or is no longer the leader."""
 
     text = "election: not leader"  # as in etcd's client
 
 
 class NobodyElectedError(KVError):
-    """Nobody leads at the moment."""
+    """The election has no leader at the moment."""
 
     text = "election: no leader"  # as in etcd's client
 
 
 class Election(Contender):
-    """An election among clients."""
+    """An election among clients, which is compatible with ``tkv elect`` and ``etcdctl elect``.
+
+    A candidate whose lease expires does not campaign again. Long-running programs should use :class:`Leading` instead.
+    """
 
     @returns_deferred
     async def campaign(self, value: str | bytes) -> None:
-        """Wait until we lead. If this is cancelled or fails, we are no longer a candidate.
+        """Wait until this client is the leader. If the call is cancelled or fails, it is no longer a candidate.
 
         Args:
-            value: shown to other clients, for example our address.
+            value: what other clients see while this client leads, for example its address.
 
         Raises:
             NotElectedError: the lease has expired.
@@ -42,25 +45,25 @@ class Election(Contender):
 
     @returns_deferred
     async def proclaim(self, value: str | bytes) -> None:
-        """Change our value without another election.
+        """Change the leader's value without another election.
 
         Raises:
-            NotElectedError: we do not lead.
+            NotElectedError: this client is not the leader.
         """
         if not self.revision or not await self._update(as_bytes(value)):
             raise NotElectedError
 
     @returns_deferred
     async def resign(self) -> None:
-        """Let the next candidate lead. Does nothing if we do not lead any more."""
+        """Let the next candidate lead. This does nothing if this client has already lost the leadership."""
         await self._leave()
 
     @returns_deferred
     async def leader(self) -> KeyValue:
-        """The leader's key, with the value that it has proclaimed.
+        """Return the leader's key, with the value that the leader has proclaimed.
 
         Raises:
-            NobodyElectedError: nobody leads.
+            NobodyElectedError: there is no leader.
         """
         found = await self._oldest()
         if not found.kvs:

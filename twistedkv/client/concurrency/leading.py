@@ -16,7 +16,7 @@ from twistedkv.client.concurrency.election import Election, NotElectedError
 from twistedkv.client.concurrency.task import LeasedTask
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.retry import LASTING, is_outage
-from twistedkv.errors import KVError
+from twistedkv.errors import KVError, QuotaExceededError
 from twistedkv.pb.keys import as_bytes, created_at
 from twistedkv.pb.rpc_pb2 import Compare
 from twistedkv.waiting.deferreds import first_of
@@ -29,10 +29,10 @@ _log = Logger()
 
 
 class Leading(LeasedTask):
-    """Campaigns, and campaigns again whenever leadership was lost, until the end of the block.
+    """A candidate in an election, which campaigns again after each loss of leadership until the end of its block.
 
-    ``async with`` waits until the cluster can be reached, not until we lead. Other programs see an ordinary election,
-    such as ``etcdctl elect``.
+    ``async with`` waits until the cluster can be reached, not until this program is the leader. Other programs see an
+    ordinary :class:`Election`.
 
     Args:
         name: of the election.
@@ -44,40 +44,42 @@ class Leading(LeasedTask):
         super().__init__(channel, f"lead {name.decode(errors='replace')!r}", ttl_s)
         self._name = name
         self._value = value
+        self._attempts = 0
         self._election: Election | None = None  # while we lead
         self._working: set[Deferred[Any]] = set()  # what run() has called, until it has ended
 
     @property
     def is_leader(self) -> bool:
-        """Whether we lead now. False as soon as another program may lead, even if this one was suspended meanwhile."""
+        """Whether this program leads. It is false as soon as another may lead, even if this one was suspended."""
         return self._election is not None and self._lease.is_alive
 
     @property
     def held(self) -> Compare:
-        """A condition for transactions: refuse them if we have lost the leadership, even if we don't know that yet.
+        """A condition for :meth:`Client.txn` that fails once the leadership is lost, even if that is not yet noticed.
 
         Raises:
-            NotElectedError: we do not lead.
+            NotElectedError: this program is not the leader.
         """
         election = self._current()
         return created_at(election.key, election.revision)
 
     @property
     def revision(self) -> int:
-        """A fencing token: greater than that of every earlier leader.
+        """A fencing token, which is greater than that of every earlier leader.
 
         Raises:
-            NotElectedError: we do not lead.
+            NotElectedError: this program is not the leader.
         """
         return self._current().revision
 
     @waits_when_cancelled
     async def run(self, work: Callable[[], Awaitable[T]]) -> T:
-        """Call ``work`` whenever we lead. It is cancelled when the leadership is lost.
+        """Call ``work`` while this program is the leader, and return its result.
 
-        Returns its result as soon as it has ended by itself. If it fails because no server answers, it is called again.
-        Any other exception ends this method, too. If this method is cancelled or the block ends, the work is cancelled,
-        and we go on leading until it has ended.
+        If the leadership is lost, ``work`` is cancelled, and is called again when this program is the leader again. It
+        is also called again if it fails because no server answers. Any other exception ends this method, too. If this
+        method is cancelled or the block ends, ``work`` is cancelled, and the program stays the leader until ``work``
+        has ended.
         """
         in_task = runs_in_task()
         while True:
@@ -108,32 +110,34 @@ class Leading(LeasedTask):
 
     @returns_deferred
     async def when_leader(self) -> None:
-        """Wait until we lead."""
+        """Wait until this program is the leader."""
         await self._until(lambda: self.is_leader)
 
     @returns_deferred
     async def when_lost(self) -> None:
-        """Wait until we do not lead."""
+        """Wait until this program is not the leader."""
         await self._until(lambda: not self.is_leader)
 
     @returns_deferred
     async def proclaim(self, value: str | bytes) -> None:
-        """Change the value that other clients see, now and in later terms.
+        """Change the value that other clients see, now and whenever this program is elected again.
 
         Raises:
-            NotElectedError: we do not lead.
+            NotElectedError: this program is not the leader.
         """
         await self._current().proclaim(value)
         self._value = as_bytes(value)
 
     async def _attempt(self) -> None:
+        self._attempts += 1
         lease = await self._renew_lease()
-        self._succeeded()
+        if not self._was_beyond_quota:
+            self._succeeded()
         election = Election(self._channel, self._name, lease.id)
         if await first_of(lease.when_lost(), election.campaign(self._value)) == 0:
             return
         self._election = election
-        self._notify()
+        self._succeeded()
         try:
             deleted = until_deleted(self._channel, election.key, election.header.revision)
             await first_of(lease.when_lost(), Deferred.fromCoroutine(deleted))
@@ -146,7 +150,9 @@ class Leading(LeasedTask):
         return result
 
     def _ends_with(self, error: KVError) -> bool:
-        return error.code in LASTING or super()._ends_with(error)  # run() and when_leader() raise it
+        """run() and when_leader() raise such an error. A program that was a candidate before waits for room."""
+        has_no_room = isinstance(error, QuotaExceededError) and self._attempts == 1
+        return error.code in LASTING or has_no_room or super()._ends_with(error)
 
     async def _clean_up(self) -> None:
         while self._working:

@@ -54,11 +54,14 @@ async def keep_alive(channel: Channel, lease_id: int) -> AsyncGenerator[LeaseKee
 
 
 class Lease:
-    """A lease that keeps itself alive: ``async with lease``.
+    """A lease that renews itself. ``async with`` grants it, and revokes it at the end of the block.
+
+    Changing the system clock affects neither leases nor timeouts. Time during which the machine is suspended does count
+    against them.
 
     Attributes:
-        id: 0 until it is granted.
-        ttl_s: how long it remains if this program ends. The server may choose more than requested.
+        id: the ID of the lease; 0 until it is granted.
+        ttl_s: how long the lease remains if this program crashes. The server may choose more than you have requested.
     """
 
     def __init__(self, channel: Channel, ttl_s: int) -> None:
@@ -75,14 +78,19 @@ class Lease:
 
     @property
     def is_alive(self) -> bool:
-        """Whether it is granted, and neither revoked nor expired, even if this program was suspended meanwhile."""
+        """Whether the lease is granted, and neither revoked nor expired, even if this program was suspended."""
         return self._keeping is not None and self._renewal is not None and not self._renewal.may_have_expired
 
     @returns_deferred
     async def grant(self) -> None:
         """Create the lease, and start to renew it."""
-        asked_s = self._channel.reactor.seconds()
-        granted = await self._channel.unary(LEASE_GRANT, LeaseGrantRequest(TTL=self.ttl_s))
+        asked_s = 0.0
+
+        def note_time() -> None:  # of the last attempt, because the call may wait for longer than the TTL
+            nonlocal asked_s
+            asked_s = self._channel.reactor.seconds()
+
+        granted = await self._channel.unary(LEASE_GRANT, LeaseGrantRequest(TTL=self.ttl_s), on_send=note_time)
         self.id, self.ttl_s = granted.ID, granted.TTL
         self._renewal = _Renewal(self._channel, self.id)
         self._renewal.renewed(asked_s, self.ttl_s)
@@ -100,7 +108,7 @@ class Lease:
                 return
 
     def when_lost(self) -> AwaitableDeferred[None]:
-        """Fires when the lease has ended, or may have, because no server could be reached for its TTL."""
+        """Wait until the lease has ended, or may have ended because no server could be reached for its TTL."""
         waiting: AwaitableDeferred[None] = AwaitableDeferred(lambda _: self._waiting.remove(waiting))
         if self.is_alive:
             self._waiting.append(waiting)

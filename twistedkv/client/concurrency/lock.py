@@ -15,13 +15,16 @@ from twistedkv.pb.rpc_pb2 import Compare
 
 
 class LockLostError(KVError):
-    """Our lease has expired, and the lock with it."""
+    """The lease of a lock has expired while the client waited for the lock."""
 
     text = "mutex: session is expired"  # as in etcd's client
 
 
 class Lock(Contender):
-    """A lock that belongs to a lease: ``async with lock``.
+    """A lock that only one client holds at a time. ``async with`` acquires it, and releases it at the end.
+
+    Clients get the lock in the order in which they have asked for it. The lock is not reentrant. It is compatible with
+    ``tkv lock``, ``etcdctl lock`` and the locks of etcd's client libraries.
 
     Args:
         lease: the one with ``lease_id``, if it can tell whether it is alive.
@@ -46,21 +49,21 @@ class Lock(Contender):
 
     @property
     def is_held(self) -> bool:
-        """Whether we have acquired the lock, and its lease is alive. For writes, use :attr:`held`."""
+        """Whether this client has acquired the lock, and its lease is alive. To guard writes, use :attr:`held`."""
         return self._is_acquired and getattr(self._lease, "is_alive", True)
 
     @property
     def held(self) -> Compare:
-        """A condition for transactions: refuse them if we have lost the lock, even if we don't know that yet."""
+        """A condition for :meth:`Client.txn` that fails once the lock is lost, even if this client has not noticed."""
         return created_at(self.key, self.revision or -1)  # 0 would be true for a key that does not exist
 
     @returns_deferred
     async def acquire(self) -> None:
-        """Wait until we hold the lock. If this is cancelled or fails, we do not wait for it any more.
+        """Wait until this client holds the lock. If the call is cancelled or fails, the client leaves the queue.
 
         Raises:
             LockLostError: the lease has expired.
-            TimeoutError: we do not have it after the lock's timeout.
+            TimeoutError: the ``timeout_s`` of :meth:`Client.lock` has passed.
         """
         taking = defer.Deferred.fromCoroutine(self._take())
         if self._timeout_s is not None:
@@ -72,7 +75,7 @@ class Lock(Contender):
 
     @returns_deferred
     async def release(self) -> None:
-        """Let the next client have the lock. Does nothing if it was lost."""
+        """Let the next client have the lock. This does nothing if the lock was lost."""
         await self._give_up()
 
     @returns_deferred

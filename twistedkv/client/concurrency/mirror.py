@@ -31,20 +31,23 @@ _log = Logger()
 
 # The keys are bytes, but a string can look one up. Only Any lets type checkers accept both.
 class Mirror(PersistentTask, Mapping[Any, bytes]):
-    """The keys with a prefix and their values, as a mapping that is kept up to date until the end of the block.
+    """A read-only mapping of the keys with a prefix, which stays up to date until its ``async with`` block ends.
 
-    It is complete when the block begins. During an outage it keeps the last known values. Afterwards it has missed
-    nothing, even if the cluster has compacted the changes or was restored from a backup. The changes of a transaction
-    appear together, also to other threads.
-
-    After the block it keeps its last values. Reading it raises a RuntimeError before the block, and a KVError while the
-    servers refuse the program or if the client was closed during the block.
+    The mapping is complete when the block begins. You can look up a key as bytes or as a string. During an outage, the
+    mirror keeps the last known values. Afterwards it catches up completely, even if the cluster has compacted the
+    changes or was restored from a backup. The changes of a transaction appear together, also to other threads. After
+    the block, the mirror keeps its last values.
 
     Args:
         on_change: called for each change after the mapping has it. Calls of an ``async`` function do not overlap.
 
     Attributes:
-        revision: of the last change that it includes.
+        revision: the revision of the last change that the mirror includes.
+
+    Raises:
+        RuntimeError: you read the mirror before its block.
+        KVError: you read the mirror while the servers refuse its requests, for example for lack of a permission, or
+            after the client was closed during the block.
     """
 
     def __init__(self, channel: Channel, prefix: bytes, on_change: Callable[[Change], object] | None) -> None:
@@ -86,9 +89,10 @@ class Mirror(PersistentTask, Mapping[Any, bytes]):
 
     @property
     def is_current(self) -> bool:
-        """Whether it follows the cluster. If not, it has the last known values.
+        """Whether the mirror follows the cluster. If not, it has the last known values.
 
-        A server without a leader ends the watch after a few seconds. A silent one is noticed by the channel's pings.
+        This turns false at once if the connection breaks, a few seconds after the server has lost its leader, and 16
+        seconds after the network or the server has fallen silent.
         """
         return self._watcher is not None and self._watcher.is_connected
 
@@ -117,7 +121,7 @@ class Mirror(PersistentTask, Mapping[Any, bytes]):
         before, self._values, self.revision = self._values, values, reader.revision
         differing = [key for key in before | values if before.get(key) != values.get(key)] if self._begun else []
         changes = [Change(key, values.get(key), self.revision, before.get(key)) for key in differing]
-        if self._begun:
+        if self._begun and not self._was_beyond_quota:
             self._succeeded()
         self._report(changes)
         start, end = prefix_range(self._prefix)
@@ -127,7 +131,8 @@ class Mirror(PersistentTask, Mapping[Any, bytes]):
             async for response in watcher:
                 if response.canceled:
                     raise cancel_error(response)
-                if not self._begun:  # only now, so that the block begins with a mirror that is current
+                # Only now, so that the block begins with a mirror that is current.
+                if not self._begun or self._was_beyond_quota:
                     self._succeeded()
                 for _, changes_of_revision in groupby(map(change_of, response.events), lambda each: each.revision):
                     self._apply(list(changes_of_revision))

@@ -15,7 +15,7 @@ from twistedkv.client.awaitable import is_cancellation, returns_deferred
 from twistedkv.client.concurrency.lease import Lease
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.retry import is_lasting
-from twistedkv.errors import Code, KVError
+from twistedkv.errors import Code, KVError, QuotaExceededError
 from twistedkv.waiting.deferreds import DeferredGroup
 
 _FIRST_PAUSE_S: Final = 0.1  # after a failed attempt; doubled each time
@@ -28,8 +28,8 @@ class PersistentTask(ABC):
     """Work that begins with ``async with`` and ends with the block.
 
     ``async with`` waits until the work has succeeded for the first time, for example while the servers are starting. It
-    fails if waiting would not help, because the program has no permission or its certificate is refused. Later, the
-    work tries again after such errors, too, because a permission may be missing only for a moment.
+    fails if waiting would not help, because the program has no permission, its certificate is refused, or a quota is
+    used up. Later, the work tries again after such errors, too, because they may last only for a moment.
 
     Args:
         what: completes the sentence "cannot …" in the log.
@@ -120,6 +120,8 @@ class PersistentTask(ABC):
                 if self._last_error is None or error.text != self._last_error.text:
                     _log.warn("cannot {what}, trying again: {error}", what=self._what, error=error)
                 self._last_error, self._has_tried = error, True
+                if isinstance(error, QuotaExceededError):  # it may follow a success in each attempt
+                    self._pause_s = _LONGEST_PAUSE_S
                 self._notify()
             self._pause_s = min(2 * self._pause_s or _FIRST_PAUSE_S, _LONGEST_PAUSE_S)
             await deferLater(self._channel.reactor, self._pause_s)
@@ -127,7 +129,12 @@ class PersistentTask(ABC):
     def _ends_with(self, error: KVError) -> bool:
         if self._begun:
             return error.code == Code.CANCELLED
-        return is_lasting(error)
+        return is_lasting(error) or isinstance(error, QuotaExceededError)
+
+    @property
+    def _was_beyond_quota(self) -> bool:
+        """If so, the first step of an attempt proves nothing, and the log would report the error each time."""
+        return isinstance(self._last_error, QuotaExceededError)
 
     def _succeeded(self) -> None:
         if self._last_error is not None:

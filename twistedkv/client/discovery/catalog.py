@@ -106,7 +106,7 @@ class Catalog(PersistentTask):
 
     @property
     def is_current(self) -> bool:
-        """Whether it follows the cluster. If not, it has the last known state."""
+        """Whether the catalog follows the cluster. If not, it has the last known state."""
         return self._watch is not None and self._watch.is_connected and not self._contact.is_lost
 
     @property
@@ -116,7 +116,7 @@ class Catalog(PersistentTask):
 
     @property
     def has_statuses(self) -> bool:
-        """Whether it may read ``service-status/``. If not, it knows only passing instances."""
+        """Whether the user may read ``service-status/``. If not, the catalog knows only passing instances."""
         return self._has_statuses
 
     def names(self) -> list[str]:
@@ -128,7 +128,7 @@ class Catalog(PersistentTask):
         return self._services[service].instances() if service in self._services else ()
 
     def statuses(self, service: str) -> Sequence[Status]:
-        """All instances of a service, sorted by address. It is the same object until the service changes."""
+        """All instances of a service in any state, by address. It is the same object until the service changes."""
         return self._services[service].statuses() if service in self._services else ()
 
     def index(self, service: str) -> int:
@@ -144,10 +144,11 @@ class Catalog(PersistentTask):
 
     @returns_deferred
     async def when_changed(self, service: str = "", *, index: int | None = None) -> None:
-        """Fires after the next change of a service, or without a name, of any service. May be cancelled.
+        """Wait for the next change of a service, or without a name, of any service. You can cancel the wait.
 
         Args:
-            index: from :meth:`index`, or :attr:`latest_index` without a name. A change since then counts, too.
+            index: an earlier result of :meth:`index`, or of :attr:`latest_index` without a name. If there has been a
+                change since then, the call returns at once.
         """
         if index is not None and index != (self.index(service) if service else self._index):
             return

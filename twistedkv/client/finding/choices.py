@@ -12,10 +12,10 @@ _NO: Final = ("0", "false", "f", "no", "n", "off")
 
 
 class SetupError(ValueError):
-    """The variables, options or profile do not lead to a server.
+    """The variables, arguments or profile do not lead to a server.
 
     Attributes:
-        about: what is wrong.
+        about: the kind of setting that is wrong.
     """
 
     def __init__(self, message: str, about: Literal["setting", "endpoints", "file", "command"] = "setting") -> None:

@@ -14,12 +14,13 @@ from twistedkv.pb.rpc_pb2 import WatchResponse
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """A put or a deletion.
+    """A put or a deletion of one key.
 
     Attributes:
-        value: None if the key was deleted.
+        key: the key that has changed.
+        value: the new value; None if the key was deleted.
         revision: the revision of the change.
-        previous: the value before, if requested; None if there was none.
+        previous: the value before the change; None if there was none, or if the watch lacks ``previous=True``.
     """
 
     key: bytes
@@ -29,10 +30,14 @@ class Change:
 
 
 class Changes:
-    """Changes of keys: ``async for change in changes``. After a lost connection, none is missing or repeated.
+    """A watch, which yields each :class:`Change` in order: ``async for change in changes``.
 
-    ``async with`` waits until the server has created the watch, so that no later change is missed, and cancels it at
-    the end. Without it, the watch begins and ends with the iteration.
+    After a lost connection, no change is missing or repeated. ``async with`` waits until the server has created the
+    watch, so that no later change is missed, and cancels the watch at the end. Without it, the watch begins and ends
+    with the iteration.
+
+    To limit the wait, put ``asyncio.timeout`` around the loop. After a timeout, you can iterate again inside the same
+    ``async with`` block, and no change is lost.
 
     Raises:
         CompactedError: the changes since ``revision`` were compacted. Read the keys, and watch from their revision.

@@ -11,6 +11,7 @@ import os
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from datetime import timedelta
+from math import inf
 from typing import Final, TypeVar
 
 from twistedkv.client.transport.channel import Channel
@@ -42,14 +43,20 @@ def checked_ttl(ttl_s: int | timedelta) -> int:
     return seconds
 
 
+def max_wait_of(ttl_s: int) -> float:
+    """How long a write may wait for its user's rate. Its lease runs meanwhile, so the key has less than its TTL."""
+    return ttl_s / 2
+
+
 async def put_expiring(channel: Channel, request: PutRequest, ttl_s: int | timedelta) -> PutResponse:
     """Put a key with a lease of its own, which nobody renews."""
     if request.lease:
         raise ValueError("specify either lease or ttl_s, not both")
     wants_previous = request.prev_kv
-    async with new_lease(channel, request.key, checked_ttl(ttl_s)) as lease_id:
+    seconds = checked_ttl(ttl_s)
+    async with new_lease(channel, request.key, seconds) as lease_id:
         request.lease = lease_id
-        response = await _write_with_previous(channel, PUT, request)
+        response = await _write_with_previous(channel, PUT, request, max_wait_s=max_wait_of(seconds))
     await release(channel, request.key, response.prev_kv.lease)
     if not wants_previous:
         response.ClearField("prev_kv")
@@ -72,7 +79,8 @@ async def new_lease(channel: Channel, key: bytes, ttl_s: int) -> AsyncIterator[i
         yield lease_id
     except KVError as error:
         if error.code not in _UNDECIDED:
-            await release(channel, key, lease_id)
+            with suppress(KVError):  # without asking for its keys: it has none, and a read could be refused, too
+                await channel.unary(LEASE_REVOKE, LeaseRevokeRequest(ID=lease_id))
         raise
 
 
@@ -93,14 +101,16 @@ async def _grant(channel: Channel, key: bytes, ttl_s: int) -> int:
             return (await channel.unary(LEASE_GRANT, request)).ID
 
 
-async def _write_with_previous(channel: Channel, method: Method[Write, R], request: Write) -> R:
+async def _write_with_previous(
+    channel: Channel, method: Method[Write, R], request: Write, max_wait_s: float = inf
+) -> R:
     """Make a write, and ask for the key's previous state, unless the user may only write."""
     if request.prev_kv or _PREVIOUS in channel.refusals:
-        return await channel.unary(method, request)
+        return await channel.unary(method, request, max_wait_s=max_wait_s)
     request.prev_kv = True
     with suppress(PermissionDeniedError):
-        return await channel.unary(method, request)
+        return await channel.unary(method, request, max_wait_s=max_wait_s)
     request.prev_kv = False
-    response = await channel.unary(method, request)
+    response = await channel.unary(method, request, max_wait_s=max_wait_s)
     channel.refusals.add(_PREVIOUS)  # only now, because a key that may not even be written says nothing about others
     return response

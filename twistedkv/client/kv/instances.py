@@ -45,14 +45,17 @@ class _AddressError(ValueError):
 
 @dataclass(frozen=True, slots=True, init=False)
 class Instance:
-    """One instance of a service: ``Instance("web", "10.0.0.5:8080", tags=["v2"])``.
+    """One instance of a service: ``Instance("web", "10.0.0.5:8080", tags=["v2"])``. Instances are immutable.
 
     Attributes:
+        service: the name of the service, in lower-case letters, digits and dashes.
         address: ``host:port``. The argument may also be a URL, or lack the port.
-        port: None if the address has none.
-        since: when it was registered; None if its key does not say.
+        tags: labels by which clients can select instances.
+        since: when the instance was registered; None if its key does not say.
         meta: names with text, such as ``{"zone": "a"}``.
-        weight: its share of the requests, compared with the other instances of its service.
+        weight: the instance's share of the requests, compared with the other instances of its service.
+        host: the host in the address.
+        port: the port in the address; None if it has none.
 
     Raises:
         ValueError: the address, a tag, the metadata or the weight is invalid.
@@ -93,10 +96,10 @@ class Instance:
 
     @property
     def key(self) -> bytes:
-        """Where it is registered.
+        """The key under which the instance is registered.
 
         Raises:
-            ValueError: DNS cannot have the name of the service.
+            ValueError: the name of the service is not valid in DNS.
         """
         return prefix_of(self.service) + self.address.encode()
 
@@ -180,7 +183,12 @@ def log_malformed(key: bytes, error: ValueError) -> None:
 def instances_in(
     pairs: Iterable[tuple[str | bytes, bytes]], on_malformed: OnMalformed = log_malformed
 ) -> list[Instance]:
-    """The instances in keys and their values, such as the ``items()`` of a mirror, sorted by service and address."""
+    """Return the instances in pairs of keys and values, such as a mirror's ``items()``, by service and address.
+
+    Args:
+        on_malformed: called with the key and the ``ValueError`` for each value that is not an instance. The default
+            logs it.
+    """
     by_key = {}
     for name, value in pairs:
         key = as_bytes(name)

@@ -9,7 +9,7 @@ from typing import Final
 from twistedkv.client.awaitable import Iteration
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.retry import is_transient
-from twistedkv.errors import Code, KVError
+from twistedkv.errors import Code, KVError, RateLimitedError
 from twistedkv.pb.keys import FROM_KEY, prefix_end
 from twistedkv.pb.kv_pb2 import KeyValue
 from twistedkv.pb.methods import RANGE, RANGE_STREAM
@@ -21,11 +21,10 @@ _PAGE_BYTES: Final = 1 << 20  # wanted size of a page, estimated from the previo
 
 
 class RangeReader:
-    """All keys that start with ``prefix``, in order, as of one revision: ``async for pair in reader``.
+    """All keys with a prefix, in order and as of one revision: ``async for pair in kv.scan("users/")``.
 
-    The first keys are read by Range, which returns the revision, and the others by RangeStream. If the connection is
-    lost, reading continues on the next server. Servers without RangeStream, such as etcd before 3.7, get a Range for
-    each page.
+    Each item is a :class:`KeyValue`. The keys are read in pages, and if the connection is lost, reading continues on
+    the next server.
 
     Args:
         revision: 0 for the latest.
@@ -33,9 +32,12 @@ class RangeReader:
         is_prefix: False: read only the key ``prefix`` itself.
 
     Attributes:
-        revision: of the data; 0 until the first page has been read.
+        revision: the revision of the data. Unless you have chosen it, it is 0 until the first page has been read.
         count: the number of keys; 0 until the first page has been read.
         is_done: the last page has been read.
+
+    Raises:
+        CompactedError: the revision was compacted before all keys were read.
     """
 
     def __init__(
@@ -72,6 +74,9 @@ class RangeReader:
 
     async def pages(self) -> AsyncGenerator[Sequence[KeyValue], None]:
         """The keys and values, in non-empty pages.
+
+        The first page is read by Range, which returns the revision, and the others by RangeStream. Servers without
+        RangeStream, such as etcd before 3.7, get a Range for each page.
 
         Raises:
             CompactedError: the revision has been compacted.
@@ -114,6 +119,8 @@ class RangeReader:
                     yield response.kvs
                     if self._next is not following:
                         return
+        except RateLimitedError:
+            return  # the next Range waits for its turn
         except KVError as error:
             self._can_stream = error.code != Code.UNIMPLEMENTED
             if self._can_stream and not is_transient(error) and not self._channel.refused(error):

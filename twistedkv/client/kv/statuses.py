@@ -38,7 +38,14 @@ _MAINTENANCE: Final = "maintenance"
 
 
 class State(StrEnum):
-    """Only instances that are passing get requests."""
+    """The state of an instance. Only instances that are passing get requests.
+
+    Attributes:
+        PASSING: all its checks pass.
+        FAILING: a check fails, or has not passed yet.
+        MAINTENANCE: it was disabled with ``tkv service disable``.
+        LEAVING: it was stopped on purpose, and is finishing its requests.
+    """
 
     PASSING = "passing"
     FAILING = "failing"  # also until its checks have passed for the first time
@@ -48,11 +55,13 @@ class State(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class CheckResult:
-    """What one check of an instance says.
+    """The result of one check of an instance.
 
     Attributes:
-        name: unique among the checks of the instance.
-        since: from when it has been passing, or failing, by the clock of the instance's machine.
+        name: the name of the check, which is unique among the checks of the instance.
+        is_passing: whether the check passes.
+        output: what the check has reported, such as the reason for its failure.
+        since: when the check began to pass or to fail, by the clock of the instance's machine.
     """
 
     name: str
@@ -80,7 +89,13 @@ class Report:
 
 @dataclass(frozen=True, slots=True)
 class Maintenance:
-    """An operator has taken an instance out."""
+    """The record that an operator has disabled an instance.
+
+    Attributes:
+        service, address: the service and the address of the instance.
+        reason: the reason that the operator has given.
+        since: when the instance was disabled.
+    """
 
     service: str
     address: str
@@ -97,11 +112,14 @@ Entry = Instance | Report | Maintenance  # what a key below one of the two prefi
 
 @dataclass(frozen=True, slots=True)
 class Status:
-    """An instance, whether it is well or not.
+    """An instance in any state, with the results of its checks.
 
     Attributes:
-        maintenance: None unless it was disabled.
-        is_registered: False if only its maintenance is left, for example while its machine is down.
+        instance: the instance.
+        state: its state.
+        checks: the latest :class:`CheckResult` of each check.
+        maintenance: None unless the instance was disabled; otherwise its :class:`Maintenance`.
+        is_registered: False if only the maintenance record is left, for example while the machine is down.
     """
 
     instance: Instance
@@ -112,7 +130,7 @@ class Status:
 
     @property
     def since(self) -> datetime | None:
-        """From when it has been in its state; None if that is not known."""
+        """When the instance entered its state; None if that is not known."""
         if self.maintenance is not None:
             return self.maintenance.since
         if self.state is State.PASSING:
@@ -123,7 +141,7 @@ class Status:
 
     @property
     def output(self) -> str:
-        """Why it gets no requests: the reason of its maintenance, or what its failing checks have said."""
+        """Why the instance gets no requests: the reason for its maintenance, or the output of its failing checks."""
         if self.maintenance is not None:
             return self.maintenance.reason
         return "\n".join(f"{each.name}: {each.output}" for each in self.checks if not each.is_passing)

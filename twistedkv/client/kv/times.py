@@ -15,17 +15,17 @@ _MAX_REVISIONS: Final = 1000  # in one request; servers refuse much longer ones
 
 
 class NoTimesError(KVError):
-    """The server cannot tell when its revisions were reached."""
+    """The server does not record the times of its revisions, for example because it is etcd."""
 
     code, text = Code.UNIMPLEMENTED, "this server does not record times"
 
 
 class TooEarlyError(KVError):
-    """The server does not know its revision at a moment that long ago.
+    """The server's history does not go back to the requested time.
 
-    Args:
-        revision: the oldest one that can be read.
-        oldest: when that was reached; None if unknown.
+    Attributes:
+        revision: the oldest revision that can be read.
+        oldest: the time of that revision; None if unknown.
     """
 
     code, text = Code.OUT_OF_RANGE, "the history does not go back that far"

@@ -22,10 +22,11 @@ _FIELDS: Final = {
 
 
 class GrantedLease(Protocol):
-    """A lease that keys can be attached to: a ``Lease`` or a ``BlockingLease``."""
+    """The type of ``lease`` arguments: a :class:`Lease` or :class:`BlockingLease` that has been granted."""
 
     @property
-    def id(self) -> int: ...
+    def id(self) -> int:
+        """The ID of the lease; 0 until it is granted."""
 
 
 def granted_id(lease: GrantedLease | None) -> int:
@@ -44,7 +45,7 @@ def granted_id(lease: GrantedLease | None) -> int:
 
 
 class Field:
-    """A property of a key. Comparing it makes a condition for a transaction, not a bool."""
+    """A property of a :class:`Key`. Comparing it with ``==``, ``!=``, ``<`` or ``>`` makes a condition, not a bool."""
 
     __hash__ = None  # type: ignore[assignment]
 
@@ -72,14 +73,16 @@ class Field:
 
 
 class Key:
-    """A key in a transaction, for conditions and operations.
+    """A key in a transaction, which makes conditions and operations for :meth:`Client.txn`.
+
+    ``Key("stock").value == "1"`` is a condition, and ``Key("stock").put("0")`` is an operation.
 
     Attributes:
-        value: bytes or a string. Missing keys have no value, so every comparison with one fails.
+        value: the value, to compare with bytes or a string. If the key does not exist, every comparison is false.
         version: the number of puts since the key was created; 0 if it does not exist.
-        create_revision: at which the key was created; 0 if it does not exist.
-        mod_revision: of the last put; 0 if the key does not exist.
-        lease: the id of its lease; 0 without one.
+        create_revision: the revision at which the key was created; 0 if it does not exist.
+        mod_revision: the revision of the last put; 0 if the key does not exist.
+        lease: the ID of the key's lease; 0 if it has none.
     """
 
     def __init__(self, name: str | bytes) -> None:
@@ -95,24 +98,24 @@ class Key:
 
     @property
     def exists(self) -> Compare:
-        """Whether the key exists."""
+        """The condition that the key exists."""
         return self.version > 0
 
     @property
     def is_missing(self) -> Compare:
-        """Whether the key does not exist."""
+        """The condition that the key does not exist."""
         return self.version == 0
 
     def get(self) -> RequestOp:
-        """Read the key; see :attr:`Outcome.found`."""
+        """Return the operation that reads the key. Its result is in :attr:`Outcome.found`."""
         return RequestOp(request_range=RangeRequest(key=self.name))
 
     def put(self, value: str | bytes, lease: GrantedLease | None = None) -> RequestOp:
-        """Set the key's value."""
+        """Return the operation that sets the key. With ``lease``, the key is deleted when that lease ends."""
         return RequestOp(request_put=put_request(self.name, value, lease))
 
     def delete(self) -> RequestOp:
-        """Delete the key, if it exists."""
+        """Return the operation that deletes the key, if it exists."""
         return RequestOp(request_delete_range=DeleteRangeRequest(key=self.name))
 
 
@@ -122,11 +125,12 @@ def put_request(key: str | bytes, value: str | bytes, lease: GrantedLease | None
 
 
 class Outcome:
-    """The result of a transaction. It is true if its conditions held.
+    """The result of a transaction. It is true if the conditions held.
 
     Attributes:
-        revision: the revision of its changes, or the current one if there were none.
-        found: for each :meth:`Key.get` that was carried out, the key's state, or None if it does not exist.
+        succeeded: True if the conditions held, so that ``then`` was executed; False if ``otherwise`` was.
+        revision: the revision of the transaction's changes, or the current one if there were none.
+        found: one entry for each :meth:`Key.get` that was executed, which is None if the key does not exist.
     """
 
     def __init__(self, response: TxnResponse) -> None:

@@ -5,11 +5,12 @@ from __future__ import annotations
 import json
 import random
 from collections.abc import Callable
+from math import inf
 from typing import Final, TypeVar
 
 from twisted.internet.task import deferLater
 
-from twistedkv.client.kv.expiring import new_lease, release
+from twistedkv.client.kv.expiring import max_wait_of, new_lease, release
 from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import Code, KVError
 from twistedkv.pb.keys import as_bytes
@@ -78,7 +79,8 @@ async def replace_value(
         is_written = await _put_if_unchanged(channel, put, found)
     else:
         async with new_lease(channel, key, ttl_s) as lease_id:
-            is_written = await _put_if_unchanged(channel, PutRequest(key=key, value=value, lease=lease_id), found)
+            put = PutRequest(key=key, value=value, lease=lease_id)
+            is_written = await _put_if_unchanged(channel, put, found, max_wait_of(ttl_s))
         if not is_written:
             await release(channel, key, lease_id)
         elif found is not None:
@@ -92,9 +94,11 @@ async def replace_value(
     return False
 
 
-async def _put_if_unchanged(channel: Channel, put: PutRequest, found: KeyValue | None) -> bool:
+async def _put_if_unchanged(channel: Channel, put: PutRequest, found: KeyValue | None, max_wait_s: float = inf) -> bool:
     unchanged = Compare(key=put.key, target=Compare.MOD, mod_revision=0 if found is None else found.mod_revision)
-    response = await channel.unary(TXN, TxnRequest(compare=[unchanged], success=[RequestOp(request_put=put)]))
+    response = await channel.unary(
+        TXN, TxnRequest(compare=[unchanged], success=[RequestOp(request_put=put)]), max_wait_s=max_wait_s
+    )
     return response.succeeded
 
 

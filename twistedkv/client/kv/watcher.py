@@ -15,7 +15,7 @@ from twisted.logger import Logger, LogPublisher
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.retry import WRONG_SERVER, is_transient
 from twistedkv.client.transport.stream import StreamingCall
-from twistedkv.errors import Code, CompactedError, KVError, RPCError, error_of
+from twistedkv.errors import Code, CompactedError, KVError, QuotaExceededError, RPCError, error_of
 from twistedkv.pb.methods import RANGE, WATCH
 from twistedkv.pb.rpc_pb2 import (
     RangeRequest,
@@ -243,7 +243,9 @@ class Watcher:
         if response.compact_revision:
             self.cancel()
             raise CompactedError(response.compact_revision)
-        if self._channel.refused(cancel_error(response)):
+        error = cancel_error(response)
+        # A server may not have noticed yet that the earlier connection was lost, and still count the watch on it.
+        if self._channel.refused(error) or (self._created and isinstance(error, QuotaExceededError)):
             self._lost(response.cancel_reason)
             return None
         self.cancel()

@@ -6,6 +6,7 @@ import ssl
 from collections.abc import Awaitable, Callable, Sequence
 from copy import copy
 from functools import partial
+from math import inf
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from twisted.internet.defer import Deferred
@@ -17,6 +18,7 @@ from twistedkv.client.methods import API_VERSION
 from twistedkv.client.transport.clock import steady
 from twistedkv.client.transport.connection import GrpcClient, SecuringContext, connect
 from twistedkv.client.transport.endpoints import CertificateRevokedError, ConnectError, Endpoint, SettingNames
+from twistedkv.client.transport.pacing import Pacer
 from twistedkv.client.transport.refusals import Refusals
 from twistedkv.client.transport.renewal import Renewal
 from twistedkv.client.transport.retry import SERVER_FAILED, WRONG_SERVER, has_done_nothing
@@ -27,6 +29,7 @@ from twistedkv.errors import (
     InvalidAuthTokenError,
     KVError,
     OldAuthRevisionError,
+    RateLimitedError,
     RPCError,
     UserEmptyError,
     error_of,
@@ -51,6 +54,8 @@ PING_TIMEOUT_S: Final = 6.0
 
 _FIRST_PAUSE_S: Final = 0.025  # after a round of all endpoints; doubled each time
 _LONGEST_PAUSE_S: Final = 1.0
+# Of its timeout, for which a call waits for its user's rate. A later attempt might end without a certain outcome.
+_WAITING_SHARE: Final = 0.8
 # The server has a newer token for us, or none. Source: etcd client/v3/retry_interceptor.go
 _TOKEN_ERRORS: Final = (InvalidAuthTokenError, OldAuthRevisionError, UserEmptyError)
 
@@ -65,8 +70,8 @@ class Channel:
     """Makes calls to a cluster.
 
     It uses one server until that fails. A call that the server may have carried out is repeated only if that is
-    harmless. A call that was refused without any effect, for example by a learner, goes to the next server. Use it in
-    the reactor's thread.
+    harmless. A call that was refused without any effect, for example by a learner, goes to the next server. One
+    that was refused for its user's rate waits, and is repeated. Use it in the reactor's thread.
 
     Args:
         endpoints: addresses of the cluster's servers.
@@ -121,6 +126,7 @@ class Channel:
         self._find_certificates = find_certificates
         self.write_batch = WriteBatch(reactor)
         self.refusals = Refusals(reactor)
+        self._pacer = Pacer(reactor)
         self._login = (user, password) if user else None
         self._token = token or None  # None: to be asked for; "": authentication is disabled
         self._links = [_ServerLink(self, endpoint) for endpoint in endpoints]
@@ -136,14 +142,25 @@ class Channel:
         single.endpoints = (endpoint,)
         single._links = [_ServerLink(single, endpoint)]
         single._current = 0
+        single._pacer = Pacer(self.reactor)
         single.renewal = Renewal(single, self._files, self.reactor)  # a nightly backup uses no other channel
         return single
 
-    async def unary(self, method: Method[Q, R], request: Q, timeout_s: float | None = None) -> R:
+    async def unary(
+        self,
+        method: Method[Q, R],
+        request: Q,
+        timeout_s: float | None = None,
+        *,
+        max_wait_s: float = inf,
+        on_send: Callable[[], None] | None = None,
+    ) -> R:
         """Make a call and return the response.
 
         Args:
             timeout_s: for everything together; None: the channel's default; ``inf``: no limit.
+            max_wait_s: for the user's rate, if that is to be less than the timeout allows.
+            on_send: called before each attempt.
 
         Raises:
             ConnectError: no server could be reached.
@@ -151,16 +168,25 @@ class Channel:
         """
         timeout_s = self.timeout_s if timeout_s is None else timeout_s
         message = request.SerializeToString()
-        until_s = self.reactor.seconds() + timeout_s
+        began_s = self.reactor.seconds()
+        until_s = began_s + timeout_s
 
         async def ask(client: GrpcClient, metadata: Metadata) -> bytes:
             left_s = until_s - self.reactor.seconds()
             if left_s <= 0:  # connecting or logging in has taken too long
                 raise RPCError(Code.DEADLINE_EXCEEDED, f"no reply within {timeout_s:g} s")
-            return await client.unary(method.path, message, left_s if left_s < float("inf") else None, metadata)
+            if on_send is not None:
+                on_send()
+            return await client.unary(method.path, message, left_s if left_s < inf else None, metadata)
 
-        reply = await self._try_all(ask, method.repeatable, until_s)
-        return method.decode(reply)
+        refusals = 0
+        while True:
+            try:
+                return method.decode(await self._try_all(ask, method.repeatable, until_s))
+            except RateLimitedError as error:
+                if not await self._pacer.wait(error, refusals, began_s + min(_WAITING_SHARE * timeout_s, max_wait_s)):
+                    raise
+            refusals += 1
 
     async def stream(self, method: Method[Q, R], require_leader: bool = False) -> StreamingCall[Q, R]:
         """Start a streaming call on a server that can be reached.
@@ -199,6 +225,7 @@ class Channel:
         """Close all connections. Calls in progress and later ones fail with CANCELLED."""
         await self.renewal.stop()
         self._closed = True
+        self._pacer.release_all()
         for link in self._links:
             await link.close()
 

@@ -16,6 +16,7 @@ from zope.interface import implementer
 
 from twistedkv.client.transport.endpoints import CertificateRevokedError, Endpoint
 from twistedkv.errors import Code, RPCError
+from twistedkv.fairness import MEMBER, Sender
 from twistedkv.pb.methods import RANGE_STREAM, SNAPSHOT
 from twistedkv.protocols.grpc.client import ClientStream, GrpcClientConnection, Metadata, OnEnd, OnMessage, UnaryCall
 from twistedkv.protocols.sockets.writebatch import WriteBatch
@@ -42,6 +43,7 @@ class GrpcClient(protocol.Protocol):
     """
 
     transport: Any  # a DirectTransport
+    sender = Sender(MEMBER)  # all connections of a client are in one line of the write batch
 
     def __init__(self, reactor: Reactor, endpoint: Endpoint, write_batch: WriteBatch | None = None) -> None:
         self._reactor = reactor

@@ -114,11 +114,12 @@ class SettingNames:
 
 
 class ConnectError(KVError):
-    """No connection to a server could be made.
+    """No server could be reached, so nothing was written. The message lists each server with the reason.
 
     Attributes:
-        permanent: another attempt would fail too, because certificates or the URL are wrong.
-        missing: what would fix it: "cacert", "cert" (of the client), "http" or "https" (in the URL), or "".
+        permanent: whether another attempt would fail too, because the certificates or the URL are wrong.
+        missing: what would fix the error: ``"cacert"``, ``"cert"`` (the client's), ``"http"`` or ``"https"`` (in the
+            URL), or ``""`` if that is not known.
     """
 
     code = Code.UNAVAILABLE

@@ -39,17 +39,17 @@ def http_agent(
     pool: HTTPConnectionPool | None = None,
     reactor: object = None,
 ) -> IAgent:
-    """Twisted's ``Agent``, which treq can use, with the certificates of a cluster.
+    """Return a Twisted ``Agent`` that uses a cluster's certificates, to call the HTTP API, for example with treq.
 
     Args:
-        ca_file: certificates of authorities to trust, instead of the system's.
-        cert_file, key_file: the client's certificate. Changed files apply to new connections.
-        timeout_s: for connecting.
+        ca_file: the certificates of the authorities to trust, instead of the system's.
+        cert_file, key_file: the client's certificate and private key. Changed files apply to new connections.
+        timeout_s: the time limit for connecting.
         pool: keeps connections for later requests; by default each request has a new connection.
-        reactor: by default the installed reactor.
+        reactor: the reactor; by default the installed one.
 
     Raises:
-        CertificateError: the files are unusable.
+        ValueError: the files are unusable.
     """
     if reactor is None:
         from twisted.internet import reactor  # noqa: TID251 - the program has chosen it

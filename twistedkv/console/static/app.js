@@ -20,6 +20,7 @@ const VIEWS = [
   { name: "cluster", title: "Cluster", icon: icon("server"), load: () => import("./cluster/view.js") },
   { name: "coordination", title: "Leases & locks", icon: icon("lock"), load: () => import("./coordination/view.js") },
   { name: "users", title: "Users", icon: icon("user"), load: () => import("./users/view.js") },
+  { name: "quotas", title: "Quotas", icon: icon("gauge"), load: () => import("./quotas/view.js") },
   { name: "v2", title: "v2 keys", icon: icon("archive"), load: () => import("./v2/view.js"), isOptional: true },
 ];
 

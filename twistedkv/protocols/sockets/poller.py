@@ -11,7 +11,9 @@ small for the code of both, so taking turns costs a tenth of a small request.
 The responses are sent together. If they were sent one by one, a client would wake up for each, which costs more than
 the rest of the system call, especially in a virtual machine. ``MAX_HELD_S`` limits how long a response may wait.
 
-Many connections, or many requests on one of them, are served over several turns of the reactor.
+Many connections, or many requests on one of them, are served over several turns of the reactor. While several clients
+use the member, what is left after the first millisecond waits in the line of its client, and other clients are read
+meanwhile.
 """
 
 from __future__ import annotations
@@ -27,11 +29,13 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
+from twistedkv.fairness import FairQueue, Sender
 from twistedkv.protocols.sockets.writebatch import WriteBatch
 from twistedkv.slices import Steps
 
 GROUP: Final = 16  # connections read together; their data is in memory at the same time
 DELIVERED_BYTES: Final = 16 << 10  # at a time; that can be several hundred requests
+SHARED_DELIVERED_BYTES: Final = 4 << 10  # the same while several clients use the member
 MAX_HELD_S: Final = 0.001  # how long a response may wait while other connections are served
 SUPPORTED: Final = hasattr(select, "epoll")  # only on Linux; elsewhere the reactor reads the connections
 
@@ -40,6 +44,8 @@ _log = Logger()
 
 class Pollable(Protocol):
     """A connection that a :class:`Poller` can read."""
+
+    sender: Sender
 
     def receive(self) -> bytes:
         """Read once; there is data, or the connection has ended. Returns decrypted data for :meth:`deliver`, if any."""
@@ -60,15 +66,21 @@ class Poller:
     Args:
         reactor: watches the epoll instance.
         write_batch: sends the responses together.
+        takes_turns: whether the connections are those of clients.
     """
 
-    def __init__(self, reactor: IReactorFDSet, write_batch: WriteBatch) -> None:
+    def __init__(self, reactor: IReactorFDSet, write_batch: WriteBatch, *, takes_turns: bool = False) -> None:
+        self._takes_turns = takes_turns
+        self._crowd = write_batch.slicer.crowd
         self._reactor = reactor
         self._write_batch = write_batch
         self._epoll: Any = None  # a select.epoll, which does not exist on every platform
         self._connections: dict[int, Pollable] = {}
         self._ready: deque[tuple[int, int]] = deque()  # descriptors that were polled, but not read yet
         self._received: deque[tuple[int, Pollable, bytes]] = deque()  # read, but not delivered yet
+        self._lines: FairQueue[tuple[int, Pollable, bytes]] = FairQueue()  # the same, or no data if it is not read yet
+        self._in_line: set[Pollable] = set()  # must not be read again, or their data could get out of order
+        self._is_serving_lines = False
 
     def add(self, descriptor: int, connection: Pollable) -> None:
         """Start reading a connection; does nothing if it was already added.
@@ -117,11 +129,19 @@ class Poller:
         """Serve the connections that are readable, unless those of an earlier turn are not served yet."""
         if self._ready or self._received:
             return
-        self._ready += self._epoll.poll(0)
+        if self._lines:
+            self._poll_beside_lines()
+        else:
+            self._ready += self._epoll.poll(0)
+        is_shared = self._crowd.was_shared and self._takes_turns and self._crowd.is_shared
         # The more writes there are in a turn, the fewer syncs the log needs. A lone client need not pay for it.
-        if not self._serve(polls=len(self._ready) > 1):
-            rest = self._write_batch.slicer.run(self._serve_rest())
-            rest.addErrback(lambda failure: _log.failure("cannot read the connections", failure))
+        polls = len(self._ready) > 1 and not self._lines
+        if self._serve(polls, SHARED_DELIVERED_BYTES if is_shared else DELIVERED_BYTES):
+            return
+        if is_shared:
+            self._postpone()
+        else:
+            self._run(self._serve_rest())
 
     def logPrefix(self) -> str:
         return "connections"
@@ -131,15 +151,20 @@ class Poller:
         for connection in list(self._connections.values()):
             connection.lost(reason)
 
+    def _run(self, steps: Steps[None]) -> None:
+        rest = self._write_batch.slicer.run(steps)
+        rest.addErrback(lambda failure: _log.failure("cannot read the connections", failure))
+
     def _serve_rest(self) -> Steps[None]:
-        while not self._serve(polls=False):
+        while not self._serve(polls=False, piece_bytes=DELIVERED_BYTES):
             yield
 
-    def _serve(self, polls: bool) -> bool:
+    def _serve(self, polls: bool, piece_bytes: int) -> bool:
         """Read and deliver for MAX_HELD_S, and send the responses. Returns whether nothing is left.
 
         Args:
             polls: also serve connections that become readable meanwhile.
+            piece_bytes: how much is delivered at a time.
         """
         ready, received = self._ready, self._received
         with self._write_batch:
@@ -149,9 +174,9 @@ class Poller:
                     self._receive_group()
                 if received:
                     descriptor, connection, data = received.popleft()
-                    if len(data) > DELIVERED_BYTES:
-                        received.appendleft((descriptor, connection, data[DELIVERED_BYTES:]))
-                        data = data[:DELIVERED_BYTES]
+                    if len(data) > piece_bytes:
+                        received.appendleft((descriptor, connection, data[piece_bytes:]))
+                        data = data[:piece_bytes]
                     try:
                         connection.deliver(data)
                     except Exception:
@@ -179,6 +204,63 @@ class Poller:
             if not data:
                 return
             received.append((descriptor, connection, data))
+
+    # While several clients use the member.
+
+    def _poll_beside_lines(self) -> None:
+        """Find the readable connections. Only those of clients with nothing in line are served at once."""
+        for descriptor, events in self._epoll.poll(0):
+            connection = self._connections.get(descriptor)
+            if connection is None or connection in self._in_line:
+                continue
+            if self._lines.waiting(connection.sender.client):
+                self._join_line(descriptor, connection, b"")
+            else:
+                self._ready.append((descriptor, events))
+
+    def _postpone(self) -> None:
+        """Put all that is not served yet into the lines of its clients."""
+        while self._received:
+            self._join_line(*self._received.popleft())
+        while self._ready:
+            descriptor, _ = self._ready.popleft()
+            if descriptor in self._connections:
+                self._join_line(descriptor, self._connections[descriptor], b"")
+        if self._lines and not self._is_serving_lines:
+            self._is_serving_lines = True
+            self._run(self._serve_lines())
+
+    def _join_line(self, descriptor: int, connection: Pollable, data: bytes) -> None:
+        self._in_line.add(connection)
+        self._lines.append(connection.sender.client, (descriptor, connection, data))
+
+    def _serve_lines(self) -> Steps[None]:
+        try:
+            while self._lines:
+                yield  # first, because this turn has had its millisecond
+                with self._write_batch:
+                    until_s = perf_counter() + MAX_HELD_S
+                    while self._lines and perf_counter() <= until_s:
+                        self._serve_next()
+        finally:
+            self._is_serving_lines = False
+
+    def _serve_next(self) -> None:
+        """Deliver a piece of data for the client whose turn it is."""
+        descriptor, connection, data = self._lines.popleft()
+        self._in_line.remove(connection)
+        try:
+            if not data and self._connections.get(descriptor) is connection:  # else it is paused or closed
+                data = connection.receive()
+            if len(data) > SHARED_DELIVERED_BYTES:
+                self._in_line.add(connection)
+                self._lines.appendleft(
+                    connection.sender.client, (descriptor, connection, data[SHARED_DELIVERED_BYTES:])
+                )
+            if data:
+                connection.deliver(data[:SHARED_DELIVERED_BYTES])
+        except Exception:
+            self._drop(descriptor, connection)
 
     def _drop(self, descriptor: int, connection: Pollable) -> None:
         """Log the current exception and close the connection that raised it."""

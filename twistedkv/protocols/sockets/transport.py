@@ -37,6 +37,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
+from twistedkv.fairness import MEMBER, Sender, client_of
 from twistedkv.protocols.moves import Moves
 from twistedkv.protocols.sockets.poller import Poller
 
@@ -122,6 +123,9 @@ class DirectTransport(Protocol):
         clock: for the timeout when closing.
         on_closed: called once, after the connection was lost; also if ``inner`` was never connected.
         poller: reads the socket; None: Twisted reads it. Always Twisted if the transport is not a socket.
+
+    Attributes:
+        sender: the other end. At first only its address is known.
     """
 
     negotiatedProtocol: bytes | None = None  # from ALPN
@@ -138,6 +142,7 @@ class DirectTransport(Protocol):
         on_closed: Callable[[DirectTransport], None] | None = None,
         poller: Poller | None = None,
     ) -> None:
+        self.sender = Sender(MEMBER)
         self._inner = inner
         self._clock = clock
         self._on_closed = on_closed
@@ -186,6 +191,7 @@ class DirectTransport(Protocol):
         return data
 
     def _start(self) -> None:
+        self.sender.client = client_of("", None, getattr(self.transport.getPeer(), "host", ""))
         if self._poller is not None and isinstance(self.transport, Connection):
             self._use_socket(self._poller, self.transport.socket)
             return

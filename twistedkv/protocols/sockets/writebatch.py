@@ -4,18 +4,20 @@ A batch of committed entries may answer a hundred calls on ten connections in on
 encrypt and call ``send`` only once.
 
 A connection writes only one piece of a large response at a time. Those with more, and those beyond ``MAX_AT_ONCE``,
-take turns for a few milliseconds in each reactor turn. The response to a small request does not wait for them.
+take turns by client, for a few milliseconds in each reactor turn. The response to a small request does not wait for
+them.
 """
 
 from __future__ import annotations
 
-from collections import OrderedDict
+from collections.abc import Iterable
 from itertools import islice
 from typing import Final, Protocol
 
 from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 
+from twistedkv.fairness import FairQueue, Sender
 from twistedkv.slices import Steps
 from twistedkv.turns import Slicer
 
@@ -26,6 +28,8 @@ _log = Logger(__name__)
 
 class Flushable(Protocol):
     """A connection with buffered output."""
+
+    sender: Sender
 
     def flush(self) -> None:
         """Send the buffered output. If it is much, send a piece of it, and call :meth:`WriteBatch.mark` again."""
@@ -47,7 +51,8 @@ class WriteBatch:
         self._depth = 0
         self._marked: dict[Flushable, None] = {}
         self._scheduled = False
-        self._queue: OrderedDict[Flushable, None] = OrderedDict()  # connections that take turns
+        self._queue: FairQueue[Flushable] = FairQueue()  # connections that take turns
+        self._queued: set[Flushable] = set()  # the same
         self._taking_turns = False
 
     def mark(self, connection: Flushable) -> None:
@@ -59,7 +64,7 @@ class WriteBatch:
 
     def enqueue(self, connection: Flushable) -> None:
         """Flush ``connection`` after the others that have much to send; at once if there are none."""
-        self._queue[connection] = None
+        self._join((connection,))
         self._start_turns()
 
     def __enter__(self) -> None:
@@ -87,9 +92,15 @@ class WriteBatch:
             except Exception:
                 _abort(connection)
         if self._marked:
-            self._queue.update(self._marked)
+            self._join(self._marked)
             self._marked.clear()
             self._start_turns()
+
+    def _join(self, connections: Iterable[Flushable]) -> None:
+        for connection in connections:
+            if connection not in self._queued:
+                self._queued.add(connection)
+                self._queue.append(connection.sender.client, connection)
 
     def _start_turns(self) -> None:
         if not self._taking_turns:
@@ -107,7 +118,8 @@ class WriteBatch:
 
     def _flush_next(self) -> None:
         """Flush the first connection of the queue. Those that it marks, usually itself, join the queue."""
-        connection, _ = self._queue.popitem(last=False)
+        connection = self._queue.popleft()
+        self._queued.remove(connection)
         marked, self._marked = self._marked, {}
         self._depth += 1
         try:
@@ -116,7 +128,7 @@ class WriteBatch:
             _abort(connection)
         finally:
             self._depth -= 1
-            self._queue.update(self._marked)
+            self._join(self._marked)
             self._marked = marked
 
 

@@ -8,7 +8,10 @@ series count; see :mod:`twistedkv.server.backup.names`. A bucket is treated like
 
 The state is first copied to a temporary file in the data directory, like a snapshot for a client. Another thread then
 copies that to the backup directory. So a slow or hanging file system there neither delays the member nor keeps it from
-deleting old revisions.
+deleting old revisions. The backup is skipped if the temporary file would leave too little space for the log.
+
+Each backup is read back to verify it. A failure to delete an old backup counts as a failed backup, although the new one
+is good. A member's metrics describe the newest backup in its directory, whichever member wrote it.
 """
 
 from __future__ import annotations

@@ -111,6 +111,13 @@ class SnapshotInstaller:
         take(loaded)
         self.database.restored(loaded.last_second)
         self.sweeper.restored(loaded.compaction_done)
+        if len(self.apply_queue.applier.quotas):
+            # If the snapshot is from etcd, they are only in memory now, and no entry would bring them back.
+            self.database.changed()
+            with suppress(BackendError):  # a write that fails is repeated; this member is stopping, or has to heal
+                await self.database.run_after_flush(lambda backend: backend.sync())
+            if self._stopped:
+                return
         while True:
             try:
                 await self.writer.run(partial(_begin_wal_behind, meta, ready, former_applied))

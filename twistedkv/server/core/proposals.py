@@ -14,6 +14,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Container
 from dataclasses import dataclass
+from functools import partial
 from itertools import islice
 from typing import Any, Final
 
@@ -42,6 +43,7 @@ from twistedkv.raft.messages import ProposalDropped, Role
 from twistedkv.raft.node import RaftNode
 from twistedkv.server.core.forwarded import HOLD_TIMEOUTS
 from twistedkv.server.core.lifecycle import Lifecycle
+from twistedkv.server.core.lines import WriteLines
 from twistedkv.server.metrics.metrics import Metrics
 from twistedkv.server.persistence.sizelimit import ALWAYS_FITS_BYTES, SizeLimit
 from twistedkv.server.persistence.sweeper import PhysicalCompaction, Sweeper
@@ -201,8 +203,8 @@ class Proposals:
         self._note_leader()
         if self._leader_only:
             self._fail_leader_only()
-        if self._has_v2 and self.node.leader and (refusal := self.v2_refusal()):
-            self._refuse_v2(refusal)
+        while self._has_v2 and self.node.leader and (refusal := self.v2_refusal()):
+            self._refuse_v2(refusal)  # which lets further writes leave their lines
         try:
             while self.pending_bytes > MAX_BATCH_BYTES:
                 self._propose_oldest()
@@ -343,6 +345,7 @@ class Proposer:
     """Accepts requests, unless the member is stopped, overloaded or out of disk space."""
 
     proposals: Proposals
+    lines: WriteLines
     raft_log: RaftLog
     applier: Applier
     sweeper: Sweeper
@@ -357,8 +360,11 @@ class Proposer:
         leading: bool = False,
         decoded: PutRequest | Transaction | None = None,
     ) -> None:
-        """Propose a request; see :meth:`Proposals.add`."""
-        if self._takes_more(waiter):
+        """Propose a request, in its client's turn; see :meth:`Proposals.add`."""
+        lines = self.lines
+        if (lines.crowd.was_shared or lines.held_bytes) and lines.takes(waiter):
+            lines.add(waiter, len(body), partial(self.propose, body, leading=leading, decoded=decoded))
+        elif self._takes_more(waiter):
             self.proposals.add(body, waiter, leading=leading, decoded=decoded)
             self.life.wake()
 
@@ -378,7 +384,10 @@ class Proposer:
         self, fields: bytes, waiter: Waiter[Any], *, leading: bool = False, decoded: ValueSet | None = None
     ) -> None:
         """Propose a request of the v2 API; see :meth:`Proposals.add_v2`."""
-        if self._takes_more(waiter):
+        lines = self.lines
+        if (lines.crowd.was_shared or lines.held_bytes) and lines.takes(waiter):
+            lines.add(waiter, len(fields), partial(self.propose_v2, fields, leading=leading, decoded=decoded))
+        elif self._takes_more(waiter):
             self.proposals.add_v2(fields, waiter, leading=leading, decoded=decoded)
             self.life.wake()
 

@@ -211,7 +211,7 @@ class Reactions:
         Args:
             complete: whether all committed entries are applied.
         """
-        if self.hub.pending:
+        if self.hub.subscriptions.feeds:
             self.hub.dispatch()
         applier, node, reads = self.applier, self.node, self.reads
         index = applier.store.index

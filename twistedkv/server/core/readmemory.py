@@ -9,12 +9,19 @@ If clients that read too slowly fill the whole memory nevertheless, they lose th
 needs the room. Small reads have memory of their own, so that they never wait for large ones.
 
 A single read may be larger than any limit. So each limit applies to the sum without the largest item.
+
+Memory is reserved by an estimate. A v2 listing that turns out larger waits again for the rest. The keys of a lease are
+estimated by those that the member knows, so a follower that is behind may reserve too little. Some reads reserve
+nothing: a few small cached values, a v2 directory with up to 31 short values, about a hundred leases or keys of a
+lease, the lists of users and roles, and the keys of a lease that the leader sends to another member.
+
+A read that has waited shows the revision at which it begins, and the user's permissions are checked at that revision.
 """
 
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Callable, Hashable
+from collections.abc import Callable, Hashable, Iterator
 from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import Final, Generic, Protocol, TypeVar
@@ -24,6 +31,7 @@ from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.logger import Logger
 
 from twistedkv.errors import Code, KVError, RPCError, StoppedError
+from twistedkv.fairness import Client
 from twistedkv.protocols.rpc import Call, Peer
 from twistedkv.slices import Steps
 
@@ -151,6 +159,7 @@ class _Connection:
     """The reads of one connection in one pool."""
 
     key: int
+    client: Client
     waiting: OrderedDict[Reservation, None] = field(default_factory=OrderedDict)
     waiting_bytes: int = 0
     running: int = 0
@@ -167,7 +176,7 @@ class _Connection:
 
 
 class ReadPool:
-    """Memory that reads share. Connections take turns, and the reads of a connection begin in their order.
+    """Memory that reads share. Clients take turns, then their connections; a connection's reads keep their order.
 
     Args:
         limit: returns the limit in bytes.
@@ -182,7 +191,7 @@ class ReadPool:
         self._limit = limit
         self._held = Ledger[Reservation]()
         self._connections: dict[int, _Connection] = {}
-        self._queue: dict[_Connection, None] = {}  # those with waiting reads, in the order of their turns
+        self._queue: dict[Client, dict[_Connection, None]] = {}  # those with waiting reads, in the order of turns
         self._growing: dict[Reservation, None] = {}  # running reads that wait for more memory
         self._is_full = False  # a read waits for the limit of the pool, not only for that of its connection
         self._is_granting = False
@@ -204,7 +213,7 @@ class ReadPool:
         key = id(call.peer)  # each connection has its own, but those of a Unix socket are equal
         connection = self._connections.get(key)
         if connection is None:
-            connection = self._connections[key] = _Connection(key)
+            connection = self._connections[key] = _Connection(key, call.peer.sender.client)
         reservation = Reservation(self, connection, call, size_bytes)
         is_next = not (self._is_full or connection.waiting)
         if is_next and connection.has_room(reservation) and self._has_room(reservation):
@@ -250,7 +259,7 @@ class ReadPool:
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
-        for reservation in [each for connection in self._queue for each in connection.waiting]:
+        for reservation in [each for connection in self._in_turn() for each in connection.waiting]:
             self._refuse(reservation, StoppedError())
         for reservation in list(self._growing):
             _wake(reservation, StoppedError())
@@ -263,10 +272,11 @@ class ReadPool:
         connection.waiting[reservation] = None
         connection.waiting_bytes += reservation.request_bytes
         self.waiting_bytes += reservation.request_bytes
-        self._queue[connection] = None
+        self._queue.setdefault(connection.client, {})[connection] = None
         while self.waiting_bytes > WAITING_BYTES:
             # Not simply the new read, or one client could have those of all others refused.
-            busiest = max(self._queue, key=lambda each: each.waiting_bytes)
+            of_client = max(self._queue.values(), key=lambda line: sum(each.waiting_bytes for each in line))
+            busiest = max(of_client, key=lambda each: each.waiting_bytes)
             error = RPCError(Code.RESOURCE_EXHAUSTED, "twistedkv: too many reads are waiting; send fewer at a time")
             self._refuse(next(reversed(busiest.waiting)), error)
         self._grant()
@@ -277,7 +287,15 @@ class ReadPool:
         connection.waiting_bytes -= reservation.request_bytes
         self.waiting_bytes -= reservation.request_bytes
         if not connection.waiting:
-            del self._queue[connection]
+            line = self._queue[connection.client]
+            del line[connection]
+            if not line:
+                del self._queue[connection.client]
+
+    def _in_turn(self) -> Iterator[_Connection]:
+        """The connections with waiting reads; the first has the next turn."""
+        for line in self._queue.values():
+            yield from line
 
     def _refuse(self, reservation: Reservation, error: KVError) -> None:
         if reservation.phase is _Phase.WAITING and reservation.turn is not None:
@@ -307,13 +325,14 @@ class ReadPool:
                 return True
         if self._growing:
             return False
-        for connection in self._queue:
+        for connection in self._in_turn():
             reservation = next(iter(connection.waiting))
             if not connection.has_room(reservation):
                 continue
             if not self._has_room(reservation):
                 return False  # if later reads could overtake it, the largest ones would never begin
-            self._queue[connection] = self._queue.pop(connection)
+            line = self._queue[connection.client] = self._queue.pop(connection.client)
+            line[connection] = line.pop(connection)
             self._dequeue(reservation)
             self._begin(reservation)
             _wake(reservation)

@@ -3,7 +3,16 @@
 The watchdog looks at progress, not at causes, so it also notices calls that neither return nor fail. It tells Raft,
 which makes another member the leader (:mod:`twistedkv.raft.leading.succession`), and the health checks, which send
 clients elsewhere. A member that is only slow is not stuck: each finished write, each slice of a large entry, and each
-answer of the database counts as progress.
+answer of the database counts as progress. The limit also grows with the duration of syncs and with the size of a write:
+the largest write to the database, after a burst of changes, may take 13 seconds.
+
+A stuck leader hands over about 2.5 election timeouts after its last progress. If no other member could work or be
+elected, it stays and goes on renewing leases. A stuck member leaves elections to the others, and is refused as the
+target of a transfer. A stuck follower refuses watches that require a leader, and ends open ones after three election
+timeouts.
+
+An idle member notices a disk that hangs only when it writes. So the health checks write an empty record to the WAL
+after ``IDLE_S`` without a write.
 
 Time is counted in ticks. So a process that was suspended does not blame its disk for the pause.
 """

@@ -2,6 +2,8 @@
 
 Each test opens a new connection. One that is open would still work after its certificate has expired or its address has
 changed, and the Raft messages of both directions can travel on connections that only one side is able to open.
+
+Of a member that runs etcd or a release without this test, only the cluster ID is compared, not the member ID.
 """
 
 from __future__ import annotations

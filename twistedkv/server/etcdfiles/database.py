@@ -28,14 +28,12 @@ from twistedkv.server.etcdfiles.bbolt import BoltError, BoltReader, Bytes, Leaf,
 from twistedkv.server.integrity.records import DECODERS
 from twistedkv.state.apply import (
     CLUSTER_VERSION,
-    DOWNGRADE,
     META_APPLIED_INDEX,
     META_APPLIED_TERM,
     META_INSTALLED,
     META_PARENT,
     META_SERIES,
 )
-from twistedkv.state.cluster.downgrade import Downgrade
 from twistedkv.state.cluster.levels import SERIES_FORMAT
 from twistedkv.state.cluster.members import MemberInfo, Membership
 from twistedkv.state.v2.records import META_DIRECTORY_INDEX, load_store, records_of
@@ -324,8 +322,8 @@ class EtcdFile:
                         _parsed(name, key, partial(DECODERS[bucket], key), value)
                     case Bucket.CLUSTER if key == CLUSTER_VERSION:
                         continue
-                    case Bucket.CLUSTER if key == DOWNGRADE:
-                        _parsed(name, key, Downgrade.from_json, value)
+                    case Bucket.CLUSTER:
+                        _parsed(name, key, partial(DECODERS[bucket], key), value)
                 yield bucket, key, value
         yield from cluster_records(cluster)
 

@@ -24,6 +24,7 @@ from twistedkv.state.auth.store import ENABLED, REVISION
 from twistedkv.state.cluster.downgrade import Downgrade
 from twistedkv.state.cluster.levels import OWN_LEVEL
 from twistedkv.state.cluster.members import MemberInfo, Membership
+from twistedkv.state.cluster.quotas import Quotas
 from twistedkv.state.cluster.register import Register
 from twistedkv.state.lease import record_key
 from twistedkv.state.v2.records import META_DIRECTORY_INDEX, load_or_create
@@ -152,6 +153,7 @@ def _decode_cluster(key: bytes, value: bytes) -> None:
         value.decode()
     else:
         Register({key: value})
+        Quotas({key: value})
 
 
 DECODERS: Final[Mapping[Bucket, Callable[[bytes, bytes], object]]] = {  # each raises an error for a damaged record

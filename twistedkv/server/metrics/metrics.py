@@ -372,14 +372,14 @@ class Metrics:
             "os_fd_limit", "gauge", "Maximum number of file descriptors.", resource.getrlimit(resource.RLIMIT_NOFILE)[0]
         )
 
-    def exposition(self) -> bytes:
-        """The whole registry in Prometheus' text format 0.0.4, sorted by name as in Go.
+    def exposition(self, more: Iterable[Metric] = ()) -> bytes:
+        """The whole registry and ``more`` in Prometheus' text format 0.0.4, sorted by name as in Go.
 
         prometheus-client's own writer cannot be used: it appends ``_total`` to the name of every counter, but some of
         etcd's do not end like that.
         """
         lines: list[str] = []
-        for metric in sorted(self._registry.collect(), key=lambda metric: metric.name):
+        for metric in sorted([*self._registry.collect(), *more], key=lambda metric: metric.name):
             if not metric.samples:
                 continue
             name = metric.name

@@ -119,6 +119,10 @@ class MemberDatabase:
         """Whether so many changes wait to be written that applying must pause."""
         return self._write_behind.backlog_rows > BACKLOG_ROWS or self.backlog_bytes > BACKLOG_BYTES
 
+    def is_making_room(self) -> bool:
+        """Whether the database is half as far :attr:`behind`. It is being written to then."""
+        return self._write_behind.backlog_rows > BACKLOG_ROWS // 2 or self.backlog_bytes > BACKLOG_BYTES // 2
+
     def changed(self) -> None:
         """Schedule a write if the store has changed. Called after each applied batch."""
         batch, v2_records = self._store.batch, count_changes(self._v2)
@@ -142,10 +146,14 @@ class MemberDatabase:
 
     def ask(self, query: Query) -> Deferred[Any]:
         """Read data that the store does not have in memory. Waits for a write only if the query needs its changes."""
-        if query.revision > (self._before_write if self._write_behind.is_writing else self._after_write):
+        if self.needs_write(query):
             return self._after_flush(query.run)
         self.open_reads += 1
         return self.run(query.run).addBoth(self._ended)
+
+    def needs_write(self, query: Query) -> bool:
+        """Whether a query needs changes that are not in the database yet."""
+        return query.revision > (self._before_write if self._write_behind.is_writing else self._after_write)
 
     def ask_for_client(self, query: Query) -> Deferred[Any]:
         """Like :meth:`ask`, but fails with NoDatabaseError if the database hangs, so that the client can move on."""

@@ -28,6 +28,7 @@ T = TypeVar("T")
 
 DELAY_S = 1.0  # maximum time that a change stays in the buffer
 FULL_ROWS = 10_000  # a buffer with this many rows is written without delay
+FULL_BYTES = 24 << 20  # likewise
 FIRST_RETRY_S = 0.1
 MAX_RETRY_S = 5.0
 # A write that is slower than these rates is overdue. A healthy database is about ten times as fast.
@@ -94,7 +95,7 @@ class WriteBehind:
         self.backlog_bytes += size_bytes
         if self._stopped:
             return
-        if self.backlog_rows - self._taken_rows >= FULL_ROWS:
+        if self._is_full():
             self._write_if_due()
         elif self._delay is None:
             self._delay = self.clock.callLater(DELAY_S, self._write_if_due)
@@ -124,10 +125,13 @@ class WriteBehind:
         for waiting in (self._wait_for_taken, self._wait_for_buffer):
             waiting.fire(Failure(BackendError(self.failure.text or STOPPED)))
 
+    def _is_full(self) -> bool:
+        return self.backlog_rows - self._taken_rows >= FULL_ROWS or self.backlog_bytes - self._taken_bytes >= FULL_BYTES
+
     def _write_if_due(self) -> None:
         """Write the buffer if it is due, full or awaited, unless another batch is being written."""
         is_due = self._delay is not None and not self._delay.active()
-        wanted = is_due or self._wait_for_buffer or self.backlog_rows - self._taken_rows >= FULL_ROWS
+        wanted = is_due or self._wait_for_buffer or self._is_full()
         if not wanted or self._taken is not None or self._stopped:
             return
         if self._delay is not None and not is_due:

@@ -25,6 +25,7 @@ from twistedkv.state.auth.store import AuthStore
 from twistedkv.state.cluster.downgrade import Downgrade
 from twistedkv.state.cluster.levels import FIRST_LEVEL, check_known
 from twistedkv.state.cluster.members import Membership
+from twistedkv.state.cluster.quotas import Quotas
 from twistedkv.state.cluster.register import Register
 from twistedkv.state.lease import Lessor, load_leases, min_ttl_s
 from twistedkv.state.v2.records import META_DIRECTORY_INDEX, load_or_create
@@ -69,6 +70,7 @@ def load_state(backend: Backend, config: Config, keys: Store | None = None) -> L
     try:
         directory = load_or_create(nodes, events, meta.get(META_DIRECTORY_INDEX), membership, version)
         register = Register(cluster)
+        quotas = Quotas(cluster)
     except (ValueError, DecodeError) as error:
         raise DamagedError(f"the database is damaged: {error}") from error
     return Loaded(
@@ -84,6 +86,7 @@ def load_state(backend: Backend, config: Config, keys: Store | None = None) -> L
         ),
         check_known(int(cluster.get(FEATURE_LEVEL, b"%d" % FIRST_LEVEL))),
         register,
+        quotas,
         meta,
         last_time.second if last_time else 0,
     )

@@ -1,4 +1,18 @@
-"""Reads the whole database slowly, again and again, to find damage before a client needs the data."""
+"""Reads the whole database slowly, again and again, to find damage before a client needs the data.
+
+A row that has vanished has no checksum to fail. The member notices at once if it is a record, a revision since the last
+compaction, or the current state of a key that a start or a read needs. A start also checks that the newest rows can be
+found by their keys. A compaction, and a watch that wants previous values, compare the index with the rows.
+
+Other damage is found only by this scan. Until then, it has these effects:
+
+- A read of an old revision, a hash or a snapshot can lack other lost rows, and keys whose index entries are lost.
+- A watch can get an older value of a deleted key as its previous value, if the index entry of the last one is damaged.
+- The count of a range at an old revision can be wrong. The database counts index entries without verifying them,
+  because that would take two to three times as long.
+
+The times of revisions have no checksums.
+"""
 
 from __future__ import annotations
 

@@ -8,6 +8,7 @@ from typing import Protocol
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.logger import Logger
 
+from twistedkv.fairness import Client
 from twistedkv.server.watch.delivery import Delivery
 from twistedkv.server.watch.history import Batch, History
 from twistedkv.slices import Steps
@@ -33,13 +34,14 @@ _FOREMOST_EVERY = 8
 _log = Logger()
 
 
-class Hub(Protocol):
-    """See :class:`twistedkv.server.watch.hub.WatchHub`."""
+class Feed(Protocol):
+    """See :class:`twistedkv.server.watch.feed.Feed`."""
 
     store: Store
     reactor: IReactorTime
     delivery: Delivery
     recent: RecentChanges
+    line: Client
     synced_revision: int
     held_by: Lane | None
 
@@ -57,18 +59,18 @@ class Lane:
     """Watches that catch up from the same source, in rounds. A round delivers one batch to all that need it.
 
     Args:
-        from_memory: whether the source is the hub's recent changes, or else the database.
+        from_memory: whether the source is the feed's recent changes, or else the database.
     """
 
-    def __init__(self, hub: Hub, history: History, *, from_memory: bool) -> None:
-        self._hub = hub
+    def __init__(self, feed: Feed, history: History, *, from_memory: bool) -> None:
+        self._feed = feed
         self._history = history
         self._from_memory = from_memory
-        self._budget = hub.delivery.budget
+        self._budget = feed.delivery.budget
         self._arrived: dict[Watch, None] = {}  # join between two rounds, because they would miss a part of the batch
         self._watches = WatchGroups()
         self._rounds = 0
-        self._crowd_waits = 0  # since the last round
+        self.crowd_waits = 0  # since the last round
         self._running = False
         self._timer: IDelayedCall | None = None
         self._failure = RepeatedError()
@@ -94,32 +96,32 @@ class Lane:
             self._timer = None
 
     def _schedule(self, delay_s: float) -> None:
-        if self._timer is None and not (self._running or self._hub.delivery.stopped):
-            self._timer = self._hub.reactor.callLater(delay_s, self._start)
+        if self._timer is None and not (self._running or self._feed.delivery.stopped):
+            self._timer = self._feed.reactor.callLater(delay_s, self._start)
 
     def _start(self) -> None:
         self._timer, self._running = None, True
-        self._hub.delivery.start(self._run())
+        self._feed.delivery.start(self._run(), self._feed.line)
 
     def _run(self) -> Steps[None]:
-        hub = self._hub
+        feed = self._feed
         last: int | None = 0
         while last is not None and (self._watches or self._arrived):
             is_crowd = not self._from_memory and len(self._arrived) >= CROWD
             yield from self._admit()
-            if is_crowd and self._crowd_waits < _CROWD_WAITS:
-                self._crowd_waits += 1
+            if is_crowd and self.crowd_waits < _CROWD_WAITS:
+                self.crowd_waits += 1
                 break
-            self._crowd_waits = 0
-            newest = hub.synced_revision
+            self.crowd_waits = 0
+            newest = feed.synced_revision
             last = yield from self._round()
-            if self._from_memory and self._watches and last is not None and last >= newest and hub.held_by is None:
+            if self._from_memory and self._watches and last is not None and last >= newest and feed.held_by is None:
                 # Only what came during this round is missing. If more could come during the next one, watches that
                 # need several turns for a round would never be synced.
-                hub.held_by = self
+                feed.held_by = self
                 last = yield from self._round()
                 self._let_go()
-            hub.dispatch()
+            feed.dispatch()
             if self._budget.spend(1):
                 yield
         self._running = False
@@ -127,9 +129,9 @@ class Lane:
             self._schedule(RETRY_S if last is None else CROWD_WAIT_S)
 
     def _let_go(self) -> None:
-        if self._hub.held_by is self:
-            self._hub.held_by = None
-            self._hub.dispatch()
+        if self._feed.held_by is self:
+            self._feed.held_by = None
+            self._feed.dispatch()
 
     def _admit(self) -> Steps[None]:
         for watch in list(self._arrived):
@@ -161,31 +163,31 @@ class Lane:
 
     def _read(self, first: int) -> Steps[Batch]:
         if self._from_memory:
-            change_sets = self._hub.recent.since(first)
+            change_sets = self._feed.recent.since(first)
             return Batch(change_sets, first + len(change_sets) - 1)
-        return (yield from self._history.read(first, self._hub.synced_revision, self._watches))
+        return (yield from self._history.read(first, self._feed.synced_revision, self._watches))
 
     def _was_dropped(self, revision: int) -> bool:
-        return self._from_memory and revision < self._hub.recent.first
+        return self._from_memory and revision < self._feed.recent.first
 
     def _deliver(self, first: int, batch: Batch, found: dict[WatchGroup, Events]) -> Steps[int | None]:
-        hub, compacted = self._hub, batch.compacted
+        feed, compacted = self._feed, batch.compacted
         if not self._from_memory:
             yield from release(batch.change_sets, self._budget)
         if lacking := [events for events in found.values() if events.lacks_previous]:
             self._let_go()  # synced watches never wait for the database
             compacted = max(compacted, (yield from self._history.fetch_previous(lacking)))
             lacking.clear()  # or it would free all events at once
-        if compacted > hub.store.compacted:
+        if compacted > feed.store.compacted:
             return None  # the database already holds a snapshot that the store does not have yet
-        if first < hub.store.compacted:
+        if first < feed.store.compacted:
             yield from self._choose_first()  # the batch may be incomplete for some watches, which this removes
-        yield from hub.delivery.send(found, hub.synced_revision, hub.place, first, hub.store.compacted)
+        yield from feed.delivery.send(found, feed.synced_revision, feed.place, first, feed.store.compacted)
         for watch in self._watches:
-            if first <= watch.position <= batch.last:
+            if first <= watch.position <= batch.last + 1:
                 watch.position = batch.last + 1
-                if hub.lane_for(watch) is not self:
-                    hub.place(watch)
+                if feed.lane_for(watch) is not self:
+                    feed.place(watch)
             if self._budget.spend(1 if watch.behind else 3):
                 yield
         return batch.last
@@ -195,23 +197,23 @@ class Lane:
 
         A watch whose stream is full stays while others need batches, because its client may have read by then.
         """
-        hub, budget = self._hub, self._budget
+        feed, budget = self._feed, self._budget
         lowest = highest = 0
         for watch in self._watches:
-            if watch.position < hub.store.compacted and watch.accepts():
-                watch.compacted(hub.store.compacted)
+            if watch.position < feed.store.compacted and watch.accepts():
+                watch.compacted(feed.store.compacted)
                 if not watch.closed:
-                    hub.place(watch)
+                    feed.place(watch)
                 budget.spend(10)
-            elif watch.position < hub.store.compacted or hub.lane_for(watch) is not self:
-                hub.place(watch)
+            elif watch.position < feed.store.compacted or feed.lane_for(watch) is not self:
+                feed.place(watch)
             elif not lowest <= watch.position <= highest and watch.accepts():
                 lowest, highest = min(lowest or watch.position, watch.position), max(highest, watch.position)
             if budget.spend(1):
                 yield
         if not lowest:
             for watch in self._watches:
-                hub.place(watch)
+                feed.place(watch)
                 if budget.spend(2):
                     yield
         self._rounds += 1

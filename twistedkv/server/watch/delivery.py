@@ -10,6 +10,7 @@ from typing import Any
 
 from twisted.python.failure import Failure
 
+from twistedkv.fairness import Client
 from twistedkv.server.metrics.watch import WatchMetrics
 from twistedkv.server.watch.backlog import Backlog
 from twistedkv.slices import Steps
@@ -19,12 +20,13 @@ from twistedkv.state.watch.groups import Watch, WatchGroup
 from twistedkv.turns import Slicer
 
 _OBSERVER_ITEMS = 50  # the member's own watches wake locks and elections, which then read keys
+_SHARED_DIVISOR = 5  # of the size of slices while several clients use the member, who all wait for each slice
 _DONE: Any = object()
 
 
 @dataclass(eq=False)
 class Delivery:
-    """What the hub, its catch-up lanes and the streams share.
+    """What the feeds, their catch-up lanes and the streams share.
 
     Args:
         term: returns the current Raft term, for headers.
@@ -46,15 +48,15 @@ class Delivery:
         self._batches = 0
         self._unmeasured_responses = self._measured_events = 0
 
-    def start(self, steps: Steps[None]) -> None:
-        """Run work in slices, when the slicer has time for it."""
-        self._continue(steps, None, started=False)
+    def start(self, steps: Steps[None], client: Client) -> None:
+        """Run work in slices, when it is the turn of ``client``."""
+        self._continue(steps, client, None, started=False)
 
-    def start_now(self, steps: Steps[None]) -> None:
+    def start_now(self, steps: Steps[None], client: Client) -> None:
         """Run the first slice now, even if this turn's time is used up. Most deliveries have no second one."""
         awaited = self._slice(steps)
         if awaited is not _DONE:
-            self._continue(steps, awaited, started=True)
+            self._continue(steps, client, awaited, started=True)
 
     def send(
         self,
@@ -64,7 +66,7 @@ class Delivery:
         first: int = 0,
         compacted: int = 0,
     ) -> Steps[None]:
-        """Give each watch of the groups its events, from its position on. Empties ``found``.
+        """Give each watch of the groups its events, from its position on, and advance that. Empties ``found``.
 
         Args:
             revision: for the headers.
@@ -78,7 +80,7 @@ class Delivery:
         for group in list(found):
             events = found.pop(group)
             options, revisions = group.options, events.revisions
-            oldest, count = revisions[0], len(revisions)
+            oldest, after, count = revisions[0], revisions[-1] + 1, len(revisions)
             whole: list[Response] = []
             responses: list[Response] = []
             prepared = -1  # the place at which ``responses`` begin
@@ -96,8 +98,11 @@ class Delivery:
                         if start and (places := range(start, responses[0].start if responses else count)):
                             responses[:0] = yield from encode(events, places, options, header, compacted, budget)
                         items, copied_bytes = _cost(responses)
+                        if watch.position >= after:
+                            continue  # it was in another feed meanwhile, and got the events there
                 if watch.group is group and watch.position >= first:
                     if start == prepared and watch.deliver(batch, events, start, responses):
+                        watch.position = after
                         if responses:
                             self.events += count - start
                             self._unmeasured_responses += len(responses)
@@ -111,9 +116,9 @@ class Delivery:
             elif budget.spend(count):
                 yield
 
-    def _continue(self, steps: Steps[None], awaited: Any, *, started: bool) -> None:
+    def _continue(self, steps: Steps[None], client: Client, awaited: Any, *, started: bool) -> None:
         if not self.stopped:
-            self.slicer.run(self._slices(steps, awaited, started)).addErrback(self._failed)
+            self.slicer.run(self._slices(steps, awaited, started), client).addErrback(self._failed)
 
     def _slices(self, steps: Steps[None], awaited: Any, started: bool) -> Steps[None]:
         """Pass on what ``steps`` waits for and what it is sent, and run each of its slices by :meth:`_slice`."""
@@ -131,8 +136,8 @@ class Delivery:
         """Run one slice, send what it has collected, and measure how long that takes."""
         if self.stopped:
             return _DONE
-        began_s = monotonic()
-        self.budget.refill()
+        began_s, crowd = monotonic(), self.slicer.crowd
+        self.budget.refill(_SHARED_DIVISOR if crowd.was_shared and crowd.is_shared else 1)
         try:
             if error is not None:
                 return steps.throw(error)

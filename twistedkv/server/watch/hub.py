@@ -1,49 +1,48 @@
-"""Delivers every change of a key range, from a given revision on, exactly once and in order.
+"""All watches of a member, and which :class:`~twistedkv.server.watch.feed.Feed` serves which client.
 
-A watch belongs to a client's stream, or it is an observation by the member itself. It is in one of two states:
-
-- **synced**: it gets new revisions when the hub takes them from the store. It shares a ``WatchGroup`` with the watches
-  that get the same events, and costs nothing until a key in its range changes.
-- **behind**: it needs all changes from its ``position`` on, because it started in the past, its stream was full, or a
-  previous pair is only in the database. Only that position is stored for it. A catch-up lane serves many such watches
-  at once, from the recent changes in memory or from the database.
-
-A watch whose stream is full falls behind, so a slow client holds at most one batch and delays nobody. While the client
-does not read, its watches are *parked*: they are in no lane until the stream has room again.
-
-Delivery runs in slices, and watches come and go between them. Two rules keep that simple. A watch becomes synced only
-with a position after the batch that is being delivered, so it skips that batch. And whatever must not see a batch half
-delivered, such as a progress notice, runs between two batches.
-
-Everything runs on the reactor's thread, except for reading the database. Source of the rules: etcd
-``server/storage/mvcc/watchable_store.go``, ``watcher.go`` and ``server/etcdserver/api/v3rpc/watch.go``.
+A feed delivers a batch to all its watches before it takes the next one. So a client with thousands of busy watches
+would delay every other client of its feed. It gets a feed of its own, whose slices take that client's turns. All other
+clients share one feed, so that their equal events are encoded once, and they catch up together.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections import deque
-from collections.abc import Callable, Iterable
+from collections import Counter
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from random import Random
 
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
 
 from twistedkv.errors import CompactedError
+from twistedkv.fairness import MEMBER, Client
 from twistedkv.server.metrics.watch import WatchMetrics
-from twistedkv.server.watch.catchup import Lane
 from twistedkv.server.watch.delivery import Delivery
+from twistedkv.server.watch.feed import Feed, Subscriber, Subscriptions
 from twistedkv.server.watch.history import Database, History
-from twistedkv.slices import Steps
+from twistedkv.slices import Steps, at_once
 from twistedkv.state.watch.events import Events, Response, WatchOptions
-from twistedkv.state.watch.groups import Watch, WatchGroups
-from twistedkv.state.watch.recent import RecentChanges, release
-from twistedkv.storage.mvcc.store import ChangeSet, KeyChange, Store
+from twistedkv.state.watch.groups import Watch
+from twistedkv.state.watch.recent import RecentChanges
+from twistedkv.storage.mvcc.store import KeyChange, Store
 
 PROGRESS_INTERVAL_S = 600.0  # between notices to watches that asked for them; etcd server/etcdserver/api/v3rpc/watch.go
+MAX_SHARED_WATCHES = 250  # a client with more leaves the shared feed, and returns with half as many
+MAX_SEPARATE_FEEDS = 8  # each feed matches every change; further clients with many watches share one more feed
 
-# Answers a stream's progress requests. Returns whether it must be called again when synced_revision has risen.
-AnswerProgress = Callable[[], Steps[bool]]
+SHARED_LINE: Client = "clients with few watches"
+_OVERFLOW_LINE: Client = "further clients with many watches"
+_OBSERVATION_WATCHES = 5  # an observation counts as so many watches, because it wakes a request that reads keys
+
+
+@dataclass(eq=False, slots=True)
+class _Account:
+    """The watches of one client."""
+
+    feed: Feed
+    subscribers: Counter[Subscriber] = field(default_factory=Counter)  # each with its number of watches
+    watches: int = 0  # their sum
 
 
 @dataclass(eq=False)
@@ -53,7 +52,7 @@ class WatchHub:
     Args:
         store: the source of changes; subscribed to only while there are watches.
         random: varies the time between progress notices by up to 10 %.
-        recent: keeps recent changes; must be empty.
+        new_recent: creates what keeps the recent changes of a feed.
     """
 
     store: Store
@@ -61,30 +60,21 @@ class WatchHub:
     database: Database
     reactor: IReactorTime
     random: Random
-    recent: RecentChanges = field(default_factory=RecentChanges)
+    new_recent: Callable[[], RecentChanges] = RecentChanges
     progress_interval_s: float = PROGRESS_INTERVAL_S
 
     def __post_init__(self) -> None:
-        self.pending = self.recent.pending  # not yet delivered to synced watches; the store appends to it
-        # The last revision that was taken for delivery. Between two batches, synced watches have received it.
-        self.synced_revision = self.store.revision
-        self.held_by: Lane | None = None  # this lane is about to sync its watches, so no further batch is taken
         self.watchers = 0  # number of watches of clients
         self.watch_bytes = 0  # their approximate memory
         self.streams = 0
-        self.behind = 0  # number of watches that are behind
-        self._budget = self.delivery.budget
-        self._synced = WatchGroups()
-        history = History(self.database, self._budget)
-        self._from_memory = Lane(self, history, from_memory=True)
-        self._with_previous = Lane(self, history, from_memory=True)  # apart, because it may wait for the database
-        self._from_database = Lane(self, history, from_memory=False)
-        self._lanes = (self._from_memory, self._with_previous, self._from_database)
-        self._working = False
-        self._missed = 0  # the revisions up to this one will not be pending
-        self._tasks: deque[tuple[int, Steps[None]]] = deque()  # each runs before anything after its revision is taken
-        self._progress_due: dict[AnswerProgress, None] = {}
-        self._progress_waiting: dict[AnswerProgress, None] = {}  # for the next batch
+        self.subscriptions = Subscriptions(self.store)
+        self._history = History(self.database, self.delivery.budget)
+        self.shared = self._new_feed(SHARED_LINE)
+        self._overflow = self._new_feed(_OVERFLOW_LINE)
+        self._accounts: dict[Client, _Account] = {}  # of the clients that have watches
+        self._with_own_feed: set[Client] = set()
+        self._misplaced: dict[Client, None] = {}  # these may have to move
+        self._move_timer: IDelayedCall | None = None
 
     @property
     def revision(self) -> int:
@@ -101,106 +91,31 @@ class WatchHub:
         """The durations of sending."""
         return self.delivery.metrics
 
+    @property
+    def behind(self) -> int:
+        """The number of watches that are behind."""
+        return sum(feed.behind for feed in self.subscriptions.feeds)
+
+    @property
+    def pending_revisions(self) -> int:
+        """How many revisions wait for delivery in the slowest feed."""
+        return max((len(feed.pending) for feed in self.subscriptions.feeds), default=0)
+
     def stop(self) -> None:
         """Unsubscribe from the store, end all work, and cancel the timers."""
         self.delivery.stopped = True
-        self._unsubscribe()
-        for lane in self._lanes:
-            lane.stop()
+        for feed in self.subscriptions.feeds:
+            feed.unsubscribe()
+        if self._move_timer is not None:
+            self._move_timer.cancel()
+            self._move_timer = None
 
-    # --- watches come and go -----------------------------------------------------------------------
-
-    def observe(
-        self, key: bytes, range_end: bytes, start_revision: int, on_change: Callable[[int, list[KeyChange]], None]
-    ) -> Observation:
-        """Call ``on_change`` for every revision from ``start_revision`` on (0: the next one) that changes the range.
-
-        ``on_change`` receives the revision and its changes inside the range. A call without changes means that some
-        changes were missed, because everything before that revision was compacted: read the current state again.
-        ``on_change`` may add and remove watches, but must not raise.
-
-        Raises:
-            CompactedError: ``start_revision`` is already compacted.
-        """
-        if 0 < start_revision < self.store.compacted:
-            raise CompactedError
-        options = WatchOptions(key, range_end, encoded=False)
-        observation = Observation(self, options, start_revision or self.revision + 1, on_change)
-        self.add(observation)
-        return observation
-
-    def add(self, watch: Watch) -> None:
-        """Start delivering to ``watch``, from its position on."""
-        if self.store.subscriber is None:
-            self.synced_revision = self.store.revision
-            self.recent.first = self.synced_revision + 1
-            self.store.subscribe(self.pending)
-        self.place(watch)
-
-    def place(self, watch: Watch) -> None:
-        """Move ``watch`` to where it gets the revisions from its position on."""
-        watch.leave_group()
-        lane = self.lane_for(watch)
-        self._set_behind(watch, lane is not None)
-        if lane is None:
-            self._synced.add(watch)
-        elif watch.accepts():
-            lane.add((watch,))
-        else:
-            watch.park()
-
-    def lane_for(self, watch: Watch) -> Lane | None:
-        """The lane that serves ``watch`` at its position; None if it can be synced."""
-        position = watch.position
-        if position < self.store.compacted:
-            return self._from_memory  # any lane reports that, but this one never waits
-        if position > self.synced_revision:
-            return None
-        if position < self.recent.first:
-            return self._from_database
-        return self._with_previous if watch.options.prev_kv else self._from_memory
-
-    def unpark(self, watches: Iterable[Watch]) -> None:
-        """These parked watches accept events again."""
-        self._from_memory.add(watches)  # which passes them on if they need another lane
-
-    def remove(self, watch: Watch) -> None:
-        """Stop delivering to ``watch``."""
-        if watch.closed:
-            return
-        watch.closed = True
-        watch.leave_group()
-        if watch.behind:
-            for lane in self._lanes:
-                lane.discard(watch)
-            self._set_behind(watch, False)
-        if not (self._synced or self.behind or self._working):
-            self._unsubscribe()
-
-    def _set_behind(self, watch: Watch, behind: bool) -> None:
-        if watch.behind != behind:
-            self.behind += 1 if behind else -1
-            watch.set_behind(behind)
-
-    def _unsubscribe(self) -> None:
-        self.store.unsubscribe()
-        self._missed = 0
-        self._release(self.recent.drop_pending() + self.recent.drop_taken(self.revision + 1))
-
-    def _release(self, change_sets: list[ChangeSet]) -> None:
-        if change_sets:
-            self.delivery.start(release(change_sets, self._budget))
-
-    # --- synced watches ----------------------------------------------------------------------------
+    # --- what concerns all feeds -------------------------------------------------------------------
 
     def dispatch(self) -> None:
         """Deliver new revisions to synced watches; as much as fits in a slice now. Call it after each applied batch."""
-        if self._working or self.held_by is not None:
-            if self.recent.overflows():
-                self._skip_pending()
-        elif self.pending or self._tasks or self._progress_due or self._missed:
-            self._working = True
-            self.delivery.start_now(self._work())
+        for feed in self.subscriptions.feeds:
+            feed.dispatch()
 
     def restored(self) -> None:
         """A snapshot has replaced the store's content with a later state, without reporting the changes in between.
@@ -208,107 +123,160 @@ class WatchHub:
         Synced watches fall behind and get the missed changes from the database. Watches that wait for a future revision
         keep waiting. Call it in the same reactor turn in which the store was restored, after the database was replaced.
         """
-        self.dispatch()
-        if self.store.subscriber is not None:
-            self._skip_pending()
-            self.dispatch()
-        for lane in self._lanes:
-            lane.retry_now()  # it may be waiting for exactly this
+        for feed in self.subscriptions.feeds:
+            feed.restored()
 
-    def between_batches(self, steps: Steps[None]) -> None:
-        """Run ``steps`` after the revisions so far were delivered to synced watches, and before any later one is
-        delivered to any watch. ``steps`` must not wait for anything.
-        """
-        self._tasks.append((self.revision, steps))
-        self.dispatch()
-
-    def _skip_pending(self) -> None:
-        """Let the synced watches get everything up to the store's revision from the database."""
-        self._missed = self.revision
-        self._release(self.recent.drop_pending())
-
-    def _work(self) -> Steps[None]:
-        """Deliver batch after batch, and do what is due between them, until nothing is left."""
-        pending, tasks, budget = self.pending, self._tasks, self._budget
-        while self.held_by is None:
-            if self._progress_due:
-                yield from self._answer_progress()
-                if self.held_by is not None:
-                    break
-            if tasks and (self._missed or not pending or pending[0].revision > tasks[0][0]):
-                yield from tasks.popleft()[1]
-            elif self._missed:
-                yield from self._all_fall_behind()
-            elif pending:
-                change_sets = self.recent.take(tasks[0][0] if tasks else self.store.revision)
-                self._advance(change_sets[-1].revision)
-                found = yield from self._synced.match(change_sets, budget)
-                if found:
-                    yield from self.delivery.send(found, self.synced_revision, self.place)
-                dropped = self.recent.trim()
-                if dropped and (len(dropped) > 1 or len(dropped[0].changes) > 1):  # usually one put replaces another
-                    yield from release(dropped, budget)
-            if not (pending or tasks or self._progress_due or self._missed):
-                break
-            if budget.spend(1):
-                yield
-        self._working = False
-        if not (self._synced or self.behind):
-            self._unsubscribe()
-
-    def _advance(self, revision: int) -> None:
-        self.synced_revision = revision
-        if self._progress_waiting:
-            self._progress_due |= self._progress_waiting
-            self._progress_waiting = {}
-
-    def _all_fall_behind(self) -> Steps[None]:
-        needed, missed, self._missed = self.synced_revision + 1, self._missed, 0
-        self._advance(missed)
-        self._release(self.recent.drop_taken(missed + 1))
-        for watch in self._synced:
-            watch.position = max(watch.position, needed)
-            if watch.position <= missed:
-                self.place(watch)
-            if self._budget.spend(2):
-                yield
-
-    # --- progress notices --------------------------------------------------------------------------
-
-    def request_progress(self, answer: AnswerProgress) -> None:
-        """Run ``answer`` between two batches, after the next :meth:`dispatch`."""
-        self._progress_due[answer] = None
-
-    def cancel_progress(self, answer: AnswerProgress) -> None:
-        """Do not keep ``answer`` until the next batch."""
-        self._progress_waiting.pop(answer, None)
+    def check_permissions(self) -> None:
+        """Users or roles have changed. Watches that are no longer allowed end before they get any later change."""
+        for feed in self.subscriptions.feeds:
+            feed.check_permissions()
 
     def after_progress_interval(self, notify: Callable[[], None]) -> IDelayedCall:
         """Call ``notify`` when the next periodic progress notice is due."""
         return self.reactor.callLater(self.progress_interval_s * (1 + self.random.random() / 10), notify)
 
-    def _answer_progress(self) -> Steps[None]:
-        due, self._progress_due = self._progress_due, {}
-        for answer in due:
-            if (yield from answer()):
-                self._progress_waiting[answer] = None
-            if self._budget.spend(1):
-                yield
+    # --- watches come and go -----------------------------------------------------------------------
+
+    def observe(
+        self,
+        key: bytes,
+        range_end: bytes,
+        start_revision: int,
+        on_change: Callable[[int, list[KeyChange]], None],
+        client: Client = MEMBER,
+    ) -> Observation:
+        """Call ``on_change`` for every revision from ``start_revision`` on (0: the next one) that changes the range.
+
+        ``on_change`` receives the revision and its changes inside the range. A call without changes means that some
+        changes were missed, because everything before that revision was compacted: read the current state again.
+        ``on_change`` may add and remove watches, but must not raise.
+
+        Args:
+            client: for whom the member observes the range.
+
+        Raises:
+            CompactedError: ``start_revision`` is already compacted.
+        """
+        if 0 < start_revision < self.store.compacted:
+            raise CompactedError
+        options = WatchOptions(key, range_end, encoded=False)
+        return Observation(self, client, options, start_revision or self.revision + 1, on_change)
+
+    def join(self, client: Client, subscriber: Subscriber, watches: int = 1) -> Feed:
+        """Count further watches of a subscriber. Returns the feed to which it must add them."""
+        account = self._accounts.get(client)
+        if account is None:
+            account = self._accounts[client] = _Account(self.shared)
+        account.subscribers[subscriber] += watches
+        account.watches += watches
+        account.feed.subscribers[subscriber] = None
+        if self._is_misplaced(account):
+            self._move_soon(client)
+        return account.feed
+
+    def leave(self, client: Client, subscriber: Subscriber, watches: int = 1) -> None:
+        """Undo :meth:`join`."""
+        account = self._accounts[client]
+        account.subscribers[subscriber] -= watches
+        account.watches -= watches
+        if not account.subscribers[subscriber]:
+            del account.subscribers[subscriber]
+            del account.feed.subscribers[subscriber]
+        if not account.watches:
+            del self._accounts[client]
+            self._with_own_feed.discard(client)
+        elif self._is_misplaced(account):
+            self._move_soon(client)
+
+    # --- clients move between feeds ----------------------------------------------------------------
+
+    def _is_misplaced(self, account: _Account) -> bool:
+        if account.feed is self.shared:
+            return account.watches > MAX_SHARED_WATCHES
+        return account.watches <= MAX_SHARED_WATCHES // 2
+
+    def _move_soon(self, client: Client) -> None:
+        """Move in the next turn, because a watch may come or go in the middle of a slice.
+
+        The move needs no slices: the client has at most the watches that it can create in one turn above the limit.
+        """
+        self._misplaced[client] = None
+        if self._move_timer is None and not self.delivery.stopped:
+            self._move_timer = self.reactor.callLater(0, self._move_misplaced)
+
+    def _move_misplaced(self) -> None:
+        clients, self._misplaced, self._move_timer = self._misplaced, {}, None
+        for client in clients:
+            account = self._accounts.get(client)
+            if account is not None and account.feed.has_unfinished_check:
+                # The next feed may be past that check, and would deliver changes that are no longer allowed.
+                for subscriber in list(account.subscribers):
+                    at_once(subscriber.check_permissions())
+            if account is not None and account.watches and self._is_misplaced(account):
+                self._move(account, self._next_feed(client, account))
+
+    def _next_feed(self, client: Client, account: _Account) -> Feed:
+        if account.feed is not self.shared:
+            self._with_own_feed.discard(client)
+            return self.shared
+        if len(self._with_own_feed) >= MAX_SEPARATE_FEEDS:
+            return self._overflow
+        self._with_own_feed.add(client)
+        return self._new_feed(client)
+
+    def _move(self, account: _Account, feed: Feed) -> None:
+        previous, account.feed = account.feed, feed
+        for subscriber in account.subscribers:
+            del previous.subscribers[subscriber]
+            feed.subscribers[subscriber] = None
+            subscriber.move_to(feed)
+        feed.dispatch()
+
+    def _new_feed(self, line: Client) -> Feed:
+        return Feed(
+            subscriptions=self.subscriptions,
+            delivery=self.delivery,
+            history=self._history,
+            reactor=self.reactor,
+            recent=self.new_recent(),
+            line=line,
+            is_urgent=line == SHARED_LINE,
+        )
 
 
 class Observation(Watch):
-    """A watch by the member itself; accepts everything."""
+    """A watch by the member itself; accepts everything. See :meth:`WatchHub.observe`."""
 
     def __init__(
-        self, hub: WatchHub, options: WatchOptions, position: int, on_change: Callable[[int, list[KeyChange]], None]
+        self,
+        hub: WatchHub,
+        client: Client,
+        options: WatchOptions,
+        position: int,
+        on_change: Callable[[int, list[KeyChange]], None],
     ) -> None:
         super().__init__(options, position)
         self._hub = hub
+        self._client = client
         self._on_change = on_change
+        self._feed = hub.join(client, self, _OBSERVATION_WATCHES)
+        self._feed.add(self)
 
     def cancel(self) -> None:
         """Stop the calls."""
-        self._hub.remove(self)
+        if not self.closed:
+            self.closed = True
+            self._hub.leave(self._client, self, _OBSERVATION_WATCHES)
+            self._feed.remove(self)
+
+    def move_to(self, feed: Feed) -> None:
+        """See :class:`~twistedkv.server.watch.feed.Subscriber`."""
+        self._feed.hand_over(self, feed)
+        self._feed = feed
+
+    def check_permissions(self) -> Steps[None]:
+        """Does nothing: the request that is woken reads the keys with its own permissions."""
+        yield from ()
 
     def deliver(self, batch: int, events: Events, start: int, responses: list[Response]) -> bool:
         revisions = events.revisions

@@ -89,7 +89,7 @@ class Outbox:
             self._has_room()
         elif not self._resuming:
             self._resuming = True
-            self._delivery.start(self._send_held(self._held))
+            self._delivery.start(self._send_held(self._held), self._call.client)
 
     def close(self) -> None:
         """Accept no more events, and drop what is held."""

@@ -15,6 +15,7 @@ from twisted.internet.interfaces import IDelayedCall
 from twistedkv.errors import CompactedError
 from twistedkv.pb.rpc_pb2 import WatchCreateRequest, WatchResponse
 from twistedkv.protocols.rpc import Call
+from twistedkv.server.watch.feed import Feed
 from twistedkv.server.watch.hub import WatchHub
 from twistedkv.server.watch.outbox import Outbox
 from twistedkv.slices import Steps
@@ -77,10 +78,26 @@ class _ProgressRequests:
 
 
 class WatchStream:
-    """The watches of one client stream. It counts in ``hub.streams`` until it is closed."""
+    """The watches of one client stream. It counts in ``hub.streams`` until it is closed.
 
-    def __init__(self, hub: WatchHub, call: Call) -> None:
+    Args:
+        denial: returns why the client may no longer read a range, or "".
+        count: called with 1 for each watch that is created, and with -1 for each that ends.
+    """
+
+    def __init__(
+        self,
+        hub: WatchHub,
+        call: Call,
+        denial: Callable[[bytes, bytes], str] = lambda *_: "",
+        count: Callable[[int], None] = lambda _: None,
+    ) -> None:
+        self._count = count
         self.hub = hub
+        self._feed = hub.shared  # has all open watches
+        self._client = call.client
+        self._denial = denial
+        self._notify_from = 0  # an earlier feed may have sent events up to this revision, so no notice may be lower
         self.outbox = Outbox(call, hub.delivery, self._has_room)
         self.parked: dict[StreamWatch, None] = {}  # watches that are behind and wait for room in the outbox
         # By id. A watch cancelled by a compaction keeps its id, as in etcd.
@@ -132,8 +149,10 @@ class WatchStream:
         self._send(WatchResponse(watch_id=watch_id, created=True), revision)
         hub.watchers += 1
         self._open += 1
-        hub.add(watch)
-        if watch.notify_from > hub.synced_revision:
+        self._count(1)
+        self._feed = hub.join(self._client, self)
+        self._feed.add(watch)
+        if watch.notify_from > self._feed.synced_revision:
             insort(self._future, watch.notify_from)
         if request.progress_notify and self._timer is None:
             self._timer = hub.after_progress_interval(self._on_timer)
@@ -143,13 +162,11 @@ class WatchStream:
         watch = self._watches.get(watch_id)
         if watch is not None:
             self._end(watch)
-            self.hub.dispatch()  # the watch may have delayed a progress notice
+            self._feed.dispatch()  # the watch may have delayed a progress notice
 
-    def revoke(self, denial: Callable[[bytes, bytes], str]) -> Steps[None]:
-        """End the watches whose range the client may no longer read: ``denial`` returns the reason, or "".
-
-        Run it with :meth:`WatchHub.between_batches`: earlier events were allowed, and later ones are not.
-        """
+    def check_permissions(self) -> Steps[None]:
+        """End the watches whose range the client may no longer read."""
+        denial = self._denial
         for watch in list(self._watches.values()):
             if not (watch.closed or self._closed) and (reason := denial(watch.options.key, watch.options.range_end)):
                 self._end(watch, reason)
@@ -161,8 +178,8 @@ class WatchStream:
         if self._open:
             earlier = self._progress.pop().count if len(self._progress) == 2 else 0
             self._progress.append(_ProgressRequests(self.hub.revision, earlier + 1))
-            self.hub.request_progress(self._answer_progress)
-            self.hub.dispatch()
+            self._feed.request_progress(self._answer_progress)
+            self._feed.dispatch()
 
     def unpark(self) -> None:
         """The call is writable again."""
@@ -177,18 +194,30 @@ class WatchStream:
             self._timer.cancel()
         self.outbox.close()
         self._progress.clear()
-        self.hub.cancel_progress(self._answer_progress)
+        self._feed.cancel_progress(self._answer_progress)
         self.hub.streams -= 1
         if len(self._watches) == 1:  # the usual case needs no slices
             self._forget(self._watches.popitem()[1])
         elif self._watches:
-            self.hub.delivery.start(self._remove_all())
+            self.hub.delivery.start(self._remove_all(), self._client)
+
+    def move_to(self, feed: Feed) -> None:
+        """See :class:`~twistedkv.server.watch.feed.Subscriber`."""
+        previous, self._feed = self._feed, feed
+        self._notify_from = max(self._notify_from, previous.synced_revision)
+        self.parked.clear()  # the next feed parks them again, unless they are synced there
+        for watch in self._watches.values():
+            if not watch.closed:
+                previous.hand_over(watch, feed)
+        previous.cancel_progress(self._answer_progress)
+        if self._progress:
+            feed.request_progress(self._answer_progress)
 
     def count_behind(self, change: int) -> None:
         """One watch more or less is behind."""
         self._behind += change
         if self._progress and not self._behind:
-            self.hub.request_progress(self._answer_progress)
+            self._feed.request_progress(self._answer_progress)
 
     def cancel_compacted(self, watch: StreamWatch, compact_revision: int) -> None:
         """Cancel a watch whose next revision was compacted."""
@@ -199,7 +228,7 @@ class WatchStream:
     def _has_room(self) -> None:
         if self.parked:
             parked, self.parked = self.parked, {}
-            self.hub.unpark(parked)
+            self._feed.unpark(parked)
 
     def _end(self, watch: StreamWatch, reason: str = "") -> None:
         del self._watches[watch.id]
@@ -223,6 +252,7 @@ class WatchStream:
             return
         self.hub.watchers -= 1
         self._open -= 1
+        self._count(-1)
         self.parked.pop(watch, None)
         place = bisect_left(self._future, watch.notify_from)
         if self._future[place : place + 1] == [watch.notify_from]:
@@ -230,8 +260,10 @@ class WatchStream:
         if not self._open:
             self._progress.clear()
         elif self._progress:
-            self.hub.request_progress(self._answer_progress)
-        self.hub.remove(watch)
+            self._feed.request_progress(self._answer_progress)
+        watch.closed = True
+        self.hub.leave(self._client, self)
+        self._feed.remove(watch)
 
     def _send(self, response: WatchResponse, revision: int) -> None:
         """Send a response to a created or canceled watch."""
@@ -242,16 +274,16 @@ class WatchStream:
     def _send_progress(self, watch_id: int) -> None:
         """Send a notice; only between two batches."""
         began_s, delivery, notice = monotonic(), self.hub.delivery, WatchResponse(watch_id=watch_id)
-        self.outbox.send(delivery.encoder.without_events(notice, self.hub.synced_revision, delivery.term()))
+        self.outbox.send(delivery.encoder.without_events(notice, self._feed.synced_revision, delivery.term()))
         delivery.metrics.progress.observe(monotonic() - began_s)
 
-    def _answer_progress(self) -> Steps[bool]:
-        """Answer progress requests while a notice with the hub's revision is correct for every watch."""
-        for _ in range(sum(each.count for each in self._progress)):  # later requests must not keep the hub here
-            if not self._progress or self._behind:
+    def _answer_progress(self, feed: Feed) -> Steps[bool]:
+        """Answer progress requests while a notice with the feed's revision is correct for every watch."""
+        for _ in range(sum(each.count for each in self._progress)):  # later requests must not keep the feed here
+            if not self._progress or self._behind or feed is not self._feed:
                 break
             requests = self._progress[0]
-            if max([requests.revision, *self._future[-1:]]) > self.hub.synced_revision:
+            if max([requests.revision, self._notify_from, *self._future[-1:]]) > feed.synced_revision:
                 return True
             requests.count -= 1
             if not requests.count:
@@ -262,15 +294,17 @@ class WatchStream:
         return False
 
     def _on_timer(self) -> None:
-        self.hub.between_batches(self._notify_quiet())
+        self._feed.between_batches(self._notify_quiet(self._feed))
 
-    def _notify_quiet(self) -> Steps[None]:
+    def _notify_quiet(self, feed: Feed) -> Steps[None]:
         """Send a periodic notice for each watch that asked for it and had no event since the last one."""
         hub = self.hub
         self._timer = None
         for watch in list(self._watches.values()):
             if watch.wants_progress and not (watch.closed or self._closed):
-                if watch.quiet and not watch.behind and watch.notify_from <= hub.synced_revision and watch.accepts():
+                # A stream that has moved may be in the middle of a batch of its new feed. It gets the next notice.
+                is_true = feed is self._feed and max(watch.notify_from, self._notify_from) <= feed.synced_revision
+                if watch.quiet and not watch.behind and is_true and watch.accepts():
                     self._send_progress(watch.id)
                 watch.quiet = True
                 if self._timer is None:

@@ -103,6 +103,10 @@ class AuthStore:
         """The user with this name."""
         return self._users.get(name)
 
+    def has_user(self, name: str) -> bool:
+        """Whether a user has this name."""
+        return name in self._users
+
     def has_role(self, user: str, role: str) -> bool:
         """Whether ``user`` exists and has ``role``."""
         found = self._users.get(user)

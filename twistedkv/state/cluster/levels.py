@@ -26,12 +26,13 @@ from twistedkv.pb.rpc_pb2 import RangeRequest
 FIRST_LEVEL: Final = 1
 RANGES_CHECKED_BY_ALL: Final = 2  # see twistedkv.state.oldreads
 CERTIFICATE_REGISTER: Final = 3  # see twistedkv.state.cluster.register
+QUOTAS: Final = 4  # see twistedkv.state.cluster.quotas
 
-OWN_LEVEL: Final = CERTIFICATE_REGISTER
+OWN_LEVEL: Final = QUOTAS
 """The highest level that this release supports."""
 
 AUTOMATIC_LEVEL: Final = RANGES_CHECKED_BY_ALL
-"""The highest level that a cluster reaches by itself. Until it uses the register, earlier releases can come back."""
+"""The highest level that a cluster reaches by itself. Until it needs a higher one, earlier releases can come back."""
 
 SERIES_FORMAT: Final = re.compile("[0-9a-f]{16}")
 

@@ -16,9 +16,11 @@ class Budget:
         self.size = size
         self._items, self._bytes = size
 
-    def refill(self) -> None:
-        """Begin a slice."""
-        self._items, self._bytes = self.size
+    def refill(self, divisor: int = 1) -> None:
+        """Begin a slice, or this fraction of one."""
+        items, size_bytes = self.size
+        self._items = items // divisor or 1
+        self._bytes = size_bytes // divisor or 1
 
     def spend(self, items: int, copied_bytes: int = 0) -> bool:
         """Count work that was done. Returns whether the slice is over, so that the caller must yield."""

@@ -17,13 +17,13 @@ _COPIES_PER_ITEM = 16  # adding so many changes to a group's events takes as lon
 
 
 class Watch(ABC):
-    """Receives the changes of a key range. It is either synced or behind; see :mod:`twistedkv.server.watch.hub`."""
+    """Receives the changes of a key range. It is either synced or behind; see :mod:`twistedkv.server.watch.feed`."""
 
     __slots__ = ("behind", "closed", "group", "options", "position")
 
     def __init__(self, options: WatchOptions, position: int) -> None:
         self.options = options
-        self.position = position  # next revision that it needs; not updated while it is synced
+        self.position = position  # next revision that it needs; while it is synced, only its events advance it
         self.group: WatchGroup | None = None
         self.behind = False
         self.closed = False
@@ -42,7 +42,7 @@ class Watch(ABC):
         return True
 
     def park(self) -> None:  # noqa: B027 - a watch that accepts everything has nothing to do here
-        """Called when the watch is behind and accepts nothing. It must call ``WatchHub.unpark`` when that changes."""
+        """Called when the watch is behind and accepts nothing. It must call ``Feed.unpark`` when that changes."""
 
     @abstractmethod
     def deliver(self, batch: int, events: Events, start: int, responses: list[Response]) -> bool:

@@ -6,7 +6,7 @@ Both are limited in bytes, and share the encoded pairs with the store.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from twistedkv.slices import Steps
 from twistedkv.state.watch.budget import Budget
@@ -46,6 +46,22 @@ class RecentChanges:
         self._pending_sizes: deque[int] = deque()  # of the first pending revisions
         self._pending_bytes = 0  # their sum
         self._largest = 0  # of them, since nothing was pending
+
+    def copy_from(self, other: RecentChanges) -> None:
+        """Hold the same revisions as ``other``, and share their changes with it. Nothing must be held yet."""
+        self.pending += other.pending
+        self.first = other.first
+        self.bytes = other.bytes
+        self._taken = other._taken.copy()
+        self._sizes = other._sizes.copy()
+        self._pending_sizes = other._pending_sizes.copy()
+        self._pending_bytes = other._pending_bytes
+        self._largest = other._largest
+
+    def holds(self, revision: int) -> bool:
+        """Whether ``revision`` is pending, or was taken and not dropped yet."""
+        is_pending = bool(self.pending) and revision >= self.pending[0].revision
+        return is_pending or self.first <= revision < self.first + len(self._taken)
 
     def overflows(self) -> bool:
         """Whether too much is pending. One revision may have any size."""
@@ -117,11 +133,13 @@ class RecentChanges:
         return dropped
 
 
-def release(change_sets: list[ChangeSet], budget: Budget) -> Steps[None]:
-    """Free revisions in slices. Empties the list, and the changes of each large revision."""
+def release(
+    change_sets: list[ChangeSet], budget: Budget, is_held: Callable[[int], bool] = lambda _: False
+) -> Steps[None]:
+    """Free revisions in slices. Empties the list, and the changes of each large revision unless it ``is_held``."""
     while change_sets:
-        changes = change_sets.pop().changes
-        if len(changes) > budget.size.items and isinstance(changes, list):
+        revision, changes = change_sets.pop()
+        if len(changes) > budget.size.items and isinstance(changes, list) and not is_held(revision):
             yield from budget.empty(changes)
         elif budget.spend(len(changes)):
             yield

@@ -167,6 +167,10 @@ class EncryptedBackend:
         """Declare that the database is new, so that the first start need not look for unencrypted data."""
         self._set_needed([self.keyring.current])
 
+    def overstates_lengths(self) -> bool:
+        """Whether some values may be plain, so that their stored lengths do not tell the real ones."""
+        return PLAIN in self.needed and not self._began_empty
+
     def write(self, batch: Batch) -> None:
         # A backend recognizes a repeated batch by its identity, so it must get the same sealed batch again.
         if self._unfinished is None or self._unfinished.batch is not batch:
@@ -387,9 +391,8 @@ class EncryptedBackend:
         return {later: PreviousRow(row.revision, self._value_bytes(row.value_bytes)) for later, row in found.items()}
 
     def _value_bytes(self, stored_bytes: int) -> int:
-        """The length of a value, which is only used to plan memory. It is too high while some values may be plain."""
-        is_sealed = self._began_empty or PLAIN not in self.needed
-        if is_sealed and stored_bytes >= OVERHEAD_BYTES:
+        """The length of a value, which is too high while some values may be plain."""
+        if not self.overstates_lengths() and stored_bytes >= OVERHEAD_BYTES:
             return stored_bytes - OVERHEAD_BYTES
         return stored_bytes
 

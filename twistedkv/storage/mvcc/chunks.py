@@ -88,6 +88,11 @@ class Chunk:
         """One of the numbers of all keys."""
         return self.numbers[field::WIDTH]
 
+    def size_bytes(self, first: int, end: int) -> int:
+        """The bytes of the keys and values from position ``first`` to ``end``, exclusive."""
+        value_bytes = self.numbers[first * WIDTH + VALUE_BYTES : end * WIDTH : WIDTH]
+        return sum(map(len, self.keys[first:end])) + sum(value_bytes)
+
     def entry(self, at: int) -> bytes | Evicted:
         """The encoded pair at a position, or where to find it."""
         numbers = self.numbers

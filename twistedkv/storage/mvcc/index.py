@@ -60,6 +60,7 @@ class KeyIndex:
         self._firsts: list[bytes] = []  # for each chunk but the first: a key between it and the chunk before
         self._sizes: list[int] = []  # the number of keys in each chunk
         self._sums: list[int] = []  # of the revisions in each chunk
+        self._bytes: list[int] = []  # of the keys and values in each chunk, whether the values are in memory or not
         self._length = 0
         self._epoch = 0  # chunks of other epochs are shared with readers
         self._next_eviction = 0  # number of the chunk at which the next eviction starts
@@ -100,6 +101,19 @@ class KeyIndex:
         """Count the keys of a range."""
         (first, start), (last, end) = self._bounds(key, range_end)
         return sum(self._sizes[first:last]) - start + end
+
+    def size(self, key: bytes, range_end: bytes) -> tuple[int, int]:
+        """The number of keys in a range, and the exact bytes of these keys and their values."""
+        (first, start), (last, end) = self._bounds(key, range_end)
+        if first == last:
+            return end - start, self.chunks[first].size_bytes(start, end)
+        size_bytes = sum(self._bytes[first:last]) - self._bytes_before(first, start) + self._bytes_before(last, end)
+        return sum(self._sizes[first:last]) - start + end, size_bytes
+
+    def _bytes_before(self, number: int, at: int) -> int:
+        """The bytes of a chunk's keys and values before a position. Only the shorter side is measured."""
+        chunk, length = self.chunks[number], self._sizes[number]
+        return chunk.size_bytes(0, at) if 2 * at <= length else self._bytes[number] - chunk.size_bytes(at, length)
 
     def digest(self, key: bytes, range_end: bytes) -> tuple[int, int]:
         """The number of keys in a range, and the sum of their packed revisions.
@@ -155,7 +169,7 @@ class KeyIndex:
         """A copy for reading, which later changes do not affect. It shares the chunks."""
         frozen = copy(self)
         frozen.chunks, frozen._firsts, frozen._sizes = self.chunks[:], self._firsts[:], self._sizes[:]
-        frozen._sums = self._sums[:]
+        frozen._sums, frozen._bytes = self._sums[:], self._bytes[:]
         frozen.limit_bytes = 0  # see admit()
         self._epoch += 1
         return frozen
@@ -207,6 +221,7 @@ class KeyIndex:
             added -= len(pairs[at] or b"")
             pairs[at] = pair
             self._sums[number] += numbers[REVISION] - chunk.numbers[at * WIDTH + REVISION]
+            self._bytes[number] += numbers[VALUE_BYTES] - chunk.numbers[at * WIDTH + VALUE_BYTES]
             NUMBERS.pack_into(chunk.numbers, at * NUMBERS.size, *numbers)
         else:
             chunk.keys.insert(at, new_key)
@@ -214,6 +229,7 @@ class KeyIndex:
             chunk.numbers[at * WIDTH : at * WIDTH] = array("q", numbers)
             self._sizes[number] += 1
             self._sums[number] += numbers[REVISION]
+            self._bytes[number] += len(new_key) + numbers[VALUE_BYTES]
             self._length += 1
         chunk.resident_bytes += added
         self.resident_bytes += added
@@ -241,6 +257,7 @@ class KeyIndex:
             self.resident_bytes -= freed
             self._sizes[number] -= end - start
             self._sums[number] -= sum(removed[0].column(REVISION))
+            self._bytes[number] -= removed[0].size_bytes(0, end - start)
             self._length -= end - start
         else:
             rest = self.chunks[number].part(0, start), self.chunks[other].part(end, self._sizes[other])
@@ -321,6 +338,7 @@ class KeyIndex:
         self._firsts[first:end] = [chunk.keys[0] if chunk else b"" for chunk in chunks]
         self._sizes[first:end] = sizes
         self._sums[first:end] = [sum(chunk.column(REVISION)) for chunk in chunks]
+        self._bytes[first:end] = [chunk.size_bytes(0, len(chunk)) for chunk in chunks]
 
     # --- the cache of values -----------------------------------------------------------------------
 

@@ -24,7 +24,7 @@ from twistedkv.storage.mvcc.fetching import compacted_in as compacted_in
 from twistedkv.storage.mvcc.index import CHUNK_KEYS, KeyIndex
 from twistedkv.storage.mvcc.moment import MixedStateError
 from twistedkv.storage.mvcc.store import META_REVISION, Store
-from twistedkv.storage.paging import columns_at, last_indexed, scan_page
+from twistedkv.storage.paging import exact_columns_at, last_indexed, scan_page
 
 PAGE_CHUNKS: Final = 50  # that one query fills
 PAGE_ROWS: Final = 1_000
@@ -73,7 +73,7 @@ def _load_keys_at(backend: PagedBackend, last: int, index: KeyIndex) -> None:
     size = index.chunk_keys * 3 // 4  # leaves room for new keys
     key, has_room = b"\0", index.limit_bytes > 0
     while True:
-        columns = columns_at(backend, key, FROM_KEY, last, size * PAGE_CHUNKS)
+        columns = exact_columns_at(backend, key, FROM_KEY, last, size * PAGE_CHUNKS)  # quotas add up the lengths
         for chunk in chunks_of(columns, size):
             has_room = has_room and index.resident_bytes + sum(chunk.column(VALUE_BYTES)) <= index.limit_bytes
             if has_room:

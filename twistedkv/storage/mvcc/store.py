@@ -77,7 +77,7 @@ class Store:
         self.revision = revision
         self.compacted = compacted
         self.slice = SLICE
-        self.subscriber: list[ChangeSet] | None = None  # see subscribe()
+        self.subscriber: tuple[list[ChangeSet], ...] | None = None  # see subscribe()
         self.trash: list[Any] = []
         self.deletions = Deletions(revision, self.trash)
         self._page_totals = PageTotals()
@@ -154,7 +154,9 @@ class Store:
                 if self._later_changes:
                     changes = Spliced(self._changes, self._later_changes, self.trash)
                     self._later_changes, self._later_chunks = [], []
-                self.subscriber.append(ChangeSet(self.revision, changes))
+                change_set = ChangeSet(self.revision, changes)
+                for queue in self.subscriber:
+                    queue.append(change_set)
                 self._changes = []
         return self.revision
 
@@ -316,9 +318,9 @@ class Store:
         self._later_row_count = 0
         self._cleared: list[Cleared] = []
 
-    def subscribe(self, queue: list[ChangeSet]) -> None:
-        """Append the changes of each later revision to ``queue``. There is only one subscriber, the watch hub."""
-        self.subscriber = queue
+    def subscribe(self, *queues: list[ChangeSet]) -> None:
+        """Append the changes of each later revision to all ``queues`` of the only subscriber, the watch hub."""
+        self.subscriber = queues
 
     def unsubscribe(self) -> None:
         """Stop collecting changes."""

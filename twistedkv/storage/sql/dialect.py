@@ -5,7 +5,25 @@ there. The defaults use only what SQLAlchemy promises for every driver: its tran
 and errors. So every statement begins a transaction. Write only within :meth:`Dialect.transaction`, and call
 :meth:`Dialect.end_call` after reading.
 
-:class:`DirectDialect` is faster, because it bypasses SQLAlchemy, but it works only with some drivers.
+:class:`DirectDialect` is faster, because it bypasses SQLAlchemy, but it works only with some drivers. Start
+with :class:`Dialect`, and change the base class only when the contract passes.
+
+==============================================  ======================================================================
+If the database                                 override
+==============================================  ======================================================================
+runs on a server                                ``is_remote``; also ``is_outage``, if more than a failed connection
+                                                and ``OperationalError`` may pass
+needs other types or options for tables         ``column_type``, ``adapt``
+limits the length of keys in an index           ``max_key_bytes``, ``head_bytes``, ``indexed``
+commits when it creates a table                 ``has_transactional_ddl``
+does not make each commit durable               ``sync``
+needs more than SQLAlchemy's transactions       ``transaction``, ``begin_reading``, ``engine_options``
+has a faster way to write                       ``or_replace``, ``bulk_insert``, ``empty``
+can give free space back                        ``defragment``; also ``erase``, if that leaves deleted data in files
+lacks the function ``octet_length``             nothing, but compile ``schema.ByteLength`` with ``@compiles``
+==============================================  ======================================================================
+
+:mod:`twistedkv.storage.mysql.dialect` overrides most methods.
 """
 
 from __future__ import annotations

@@ -21,7 +21,8 @@ from twistedkv.protocols.http1.bodies import ChunkedBody
 from twistedkv.protocols.tls.refusals import HTTP1_REFUSAL
 
 _TROUBLES = (429, 500, 503, 507)  # any request may get these; the world checks that a 500 has a simulated cause
-_REFUSALS = ("unavailable", "too-many-requests", "no-space")  # the codes after which nothing was changed
+_LIMITS = ("quota-exceeded", "rate-limited")
+_REFUSALS = ("unavailable", "too-many-requests", "no-space", *_LIMITS)  # after these, nothing was changed
 
 
 class RefusedError(RPCError):
@@ -78,6 +79,8 @@ class HTTPConnection(BaseConnection):
         if response.status in _TROUBLES:
             code = response.json["code"]
             self._world.note(f"HTTP {code}", self.machine.member_id, method, target)
+            if code in _LIMITS and self.user is not None:
+                raise Violation(f"root must get in, and {method} {target} is answered with {response}")
             kind = RefusedError if code in _REFUSALS else RPCError
             raise kind(Code.UNAVAILABLE, response.body.decode())
         return response

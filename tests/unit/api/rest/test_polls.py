@@ -92,14 +92,36 @@ class PollTests(RestCase):
         self.assertEqual(waiting.response().body, b"2")
 
     def test_equal_polls_share_a_read(self) -> None:
-        """Also if the first of them has disconnected."""
+        """Also if the first of them has disconnected. Those above a client's share have a second read."""
         tag = self.put("/kv/a").etag
         gone, *waiting = (self.poll("/kv/a", tag) for _ in range(250))
         gone.close()
         reads = self.member.applier.executor.counts.ranges
         self.put("/kv/a", b"new")
         self.assertEqual({each.response().body for each in waiting}, {b"new"})
-        self.assertEqual(self.member.applier.executor.counts.ranges, reads + 1)
+        self.assertEqual(self.member.applier.executor.counts.ranges, reads + 2)
+        self.assert_nothing_waits()
+
+    def test_many_polls_of_one_client_delay_no_other(self) -> None:
+        """A client's poll is answered before most of those that another client began earlier, equal or not."""
+        self.patch(polls, "MAX_SHARED_POLLS", 2)
+        self.patch(polls, "_MAX_READS", 2)
+        slicer = self.member.rest.polls.slicer
+        for number, targets in enumerate((["/kv/0"] * 200, [f"/kv/1/{each}" for each in range(200)])):
+            busy, quiet = [self.poll(target) for target in targets], self.connect("quiet")
+            self.assertIsNone(quiet.send("GET", f"{targets[-1]}?wait=30s", f"If-None-Match: {ABSENT}"))
+            self.patch(slicer, "budget_s", 0)
+            self.patch(slicer, "pause_s", 0.001)
+            self.patch(slicer, "size", slicer.size._replace(items=50))
+            for target in dict.fromkeys(targets):
+                self.member.begin("Put", pb.PutRequest(key=target.removeprefix("/kv/").encode(), value=b"new"))
+            for _ in range(20):
+                self.member.clock.advance(0.001)
+            self.assertTrue(quiet.transport.value(), number)
+            self.assertLess(sum(bool(each.transport.value()) for each in busy), 100, number)
+            self.patch(slicer, "pause_s", 0)
+            self.pass_time(1)
+            self.assertEqual({each.response().body for each in (*busy, quiet)}, {b"new"})
         self.assert_nothing_waits()
 
     def test_few_read_at_a_time(self) -> None:

@@ -57,6 +57,54 @@ class LookupTests(SynchronousTestCase):
         calls = [self.read(each) for each in self.revisions]
         self.assertEqual((self.count_calls(), len(self.values(calls))), (4, READS))
 
+    def read_as(self, user: str, request: pb.RangeRequest) -> RecordedCall:
+        call = RecordedCall(self.member.methods["Range"], request.SerializeToString())
+        call.peer = call.peer._replace(user=user)
+        self.member.member.host.slicer.crowd.note(call.client)
+        return call.run()
+
+    def test_clients_take_turns(self) -> None:
+        self.patch(reader, "SHARED_QUERIES", 2)
+        self.member.member.host.slicer.shared_budget_s = 1e6
+        request = pb.RangeRequest(key=b"k", revision=self.revisions[0])
+        noisy = [self.read_as("noisy", request) for _ in range(20)]
+        quiet = self.read_as("quiet", request)
+        self.worker.step()
+        self.worker.step()
+        self.assertEqual((quiet.done, sum(call.done for call in noisy)), (True, 2))
+
+    def prepare_long_query(self) -> pb.RangeRequest:
+        """Returns a request for three keys that a shared member has only in its database."""
+        for key in (b"l", b"m"):
+            self.member.answer("Put", pb.PutRequest(key=key, value=b"v"))
+        self.database.flush()
+        self.count_calls()
+        self.member.store.index.limit_bytes = 0
+        self.member.store.index.evict()
+        slicer = self.member.member.host.slicer
+        slicer.shared_budget_s = 1e6
+        slicer.crowd.note("somebody")
+        return pb.RangeRequest(key=b"a", range_end=b"z")
+
+    def test_clients_take_turns_with_long_queries(self) -> None:
+        request = self.prepare_long_query()
+        calls = [self.read_as(user, request) for user in ["noisy"] * 20 + ["quiet"]]
+        self.assertEqual(len(self.worker.queue), reader.CLIENT_QUERIES + 1)
+        calls[5].leave()
+        self.count_calls()
+        self.assertEqual(len(self.values(calls[:5] + calls[6:])), 20 * 3)
+
+    def test_many_long_queries_wait_for_a_database_that_hangs(self) -> None:
+        """All of them fail in time, and the client's later ones work."""
+        request = self.prepare_long_query()
+        calls = [self.read_as("noisy", request) for _ in range(400)]
+        self.database.measure()
+        self.member.clock.pump([SILENT_S / 2] * 3)
+        self.assertEqual({type(call.error) for call in calls}, {NoDatabaseError})
+        self.worker.release()
+        self.member.member.host.slicer.crowd.note("somebody")
+        self.assertEqual(len(self.values([self.read_as("noisy", request)])), 3)
+
     def test_evicted_values(self) -> None:
         self.member.store.index.limit_bytes = 0
         self.member.store.index.evict()

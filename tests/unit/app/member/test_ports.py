@@ -13,7 +13,7 @@ from twisted.internet.defer import Deferred
 from twisted.internet.testing import MemoryReactorClock
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.fakes import Recorder, Wire
+from tests.support.fakes import Recorder, Wire, slicer_on
 from tests.support.grpcpeers import Counts, framed
 from tests.support.httpfakes import parse, request
 from tests.support.pki import issue_user_certificate, renew_certificates, with_own_certificates
@@ -56,7 +56,7 @@ class CertificateTests(SynchronousTestCase):
         ports = ClientPorts(
             self.config,
             self.reactor,
-            WriteBatch(self.reactor),
+            WriteBatch(self.reactor, slicer_on(self.reactor)),
             ServerContext(tls, self.reactor),
             float,
             on_client=self.seen.append,

@@ -369,6 +369,12 @@ class PlainTests(RestoreCase):
         self.assertRegex(self.said, f"Warning: .*{id_of(self.new.certificate)[:8]}.*--ca")
         self.assertFalse((self.data / "pki").exists())
 
+    def test_file_that_names_no_authority(self) -> None:
+        """A snapshot of etcd is such a file. The command says how clients can keep their certificates."""
+        self.restored(source=self.add_snapshot(LATER_SERIES))
+        self.assertIn("--ca", self.said)
+        self.assertFalse((self.data / "pki").exists())
+
     def test_given_authority(self) -> None:
         """It has to be the current one, with its key. Its revoked keys are added."""
         later = self.replace_authority()

@@ -35,9 +35,9 @@ class Case(MemoryClusterCase):
     def fail_calls(self, failing: object, error: KVError) -> None:
         unary = self.kv.channel.unary
 
-        async def call(method: Any, request: Any) -> Any:
+        async def call(method: Any, request: Any, **options: Any) -> Any:
             if method is not failing:
-                return await unary(method, request)
+                return await unary(method, request, **options)
             raise error
 
         self.patch(self.kv.channel, "unary", call)

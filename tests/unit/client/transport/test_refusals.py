@@ -22,11 +22,11 @@ class RefusalTests(MemoryClusterCase):
         self.refused = 0
         unary = self.kv.channel.unary
 
-        async def call(method: Any, request: Any, *more: Any) -> Any:
+        async def call(method: Any, request: Any, *more: Any, **options: Any) -> Any:
             if self.is_refused(request):
                 self.refused += 1
                 raise PermissionDeniedError
-            return await unary(method, request, *more)
+            return await unary(method, request, *more, **options)
 
         self.patch(self.kv.channel, "unary", call)
 

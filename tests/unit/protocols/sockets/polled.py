@@ -17,6 +17,7 @@ from twisted.python.failure import Failure
 from twisted.trial.unittest import TestCase
 
 from tests.support.fakes import Recorder
+from twistedkv.fairness import Sender
 from twistedkv.protocols.sockets.poller import Poller
 from twistedkv.protocols.sockets.transport import DirectTransport
 from twistedkv.protocols.sockets.writebatch import WriteBatch
@@ -31,6 +32,7 @@ class Told:
     """A polled connection that calls a function when it is readable, and another with the data that this returns."""
 
     def __init__(self, read: Callable[[], object], serve: Callable[[bytes], None] | None = None) -> None:
+        self.sender = Sender("one")
         self._read = read
         self._serve = serve
         self.reasons: list[Failure] = []

@@ -3,165 +3,36 @@
 from __future__ import annotations
 
 import gzip
-import json
 import os
 import re
-import tempfile
 from contextlib import closing
 from datetime import UTC, datetime
 from pathlib import Path
-from random import Random
 
 from twisted.logger import LogLevel, capturedLogs
 
-from tests.support.clirunner import CliRunner, Result
-from tests.support.station import HeldWorker, Station
 from tests.support.storage.databases import sqlite_at
 from tests.support.wires import WiredCase, founder
+from tests.unit.server.backup.shippingcase import OPTIONS, ShippingCase, state_in
 from tests.unit.server.backup.support import MemoryPlace, tasks_of
 from twistedkv.cli.admin import moments
-from twistedkv.cli.main import main
-from twistedkv.config.load import load_config
-from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.pb.raft_pb2 import ConfChange, ConfChangeRemoveNode
 from twistedkv.server.backup import backlog, shipping
 from twistedkv.server.backup.archive import Archive
-from twistedkv.server.backup.automatic import AutoBackup
 from twistedkv.server.backup.choice import choose
 from twistedkv.server.backup.names import Piece, Taken, folder_of
 from twistedkv.server.backup.place import BackupError
 from twistedkv.server.backup.replay import restore_moment
-from twistedkv.server.backup.shipping import Shipper
 from twistedkv.server.backup.spans import Target, spans_of
 from twistedkv.server.ids import META_CLUSTER
-from twistedkv.server.snapshot.load import load_state
 from twistedkv.state.apply import META_PARENT
 from twistedkv.state.cluster.levels import level_entry
-from twistedkv.state.v2.records import records_of
-from twistedkv.storage.backend import MAX_MAIN, Backend, Bucket, last_of
+from twistedkv.storage.backend import Bucket
 from twistedkv.storage.memory import MemoryBackend
 
-OPTIONS = {"heartbeat_interval": "500", "election_timeout": "2500", "snapshot_count": "20"}
-OPTIONS |= {"experimental_snapshot_catchup_entries": "5"}
 
-
-def state_in(backend: Backend) -> dict[str, object]:
-    """All that a restore has to bring back."""
-    loaded = load_state(backend, load_config({}, {}))
-    nodes = {key: node for bucket, key, node in records_of(loaded.v2) if bucket is Bucket.DIRECTORY}
-    return {
-        "revisions": (loaded.store.revision, loaded.store.compacted),
-        "keys": backend.range_at(b"\0", b"\0", last_of(MAX_MAIN)),
-        "v2": {key: node for key, node in nodes.items() if key.startswith(b"/1/")},
-        **{each.name: backend.records(each) for each in (Bucket.LEASES, Bucket.AUTH_USERS, Bucket.AUTH_ROLES)},
-    }
-
-
-class ShippingTests(WiredCase):
-    def setUp(self) -> None:
-        super().setUp()
-        self.clock.advance(1_699_999_200)  # the beginning of an hour
-        self.place = Path(self.mktemp()).absolute()
-        self.place.mkdir()
-        self.tasks: dict[int, tuple[Shipper, AutoBackup]] = {}
-        self.threads: dict[int, HeldWorker] = {}
-        self.random = Random(1)
-        self.answers = ""  # to the questions of a command
-
-    def started(self, size: int = 3, **options: str) -> Station:
-        """Start a cluster, and return its leader when there is a snapshot."""
-        self.cluster(size, backup_dir=str(self.place), **OPTIONS, **options)
-        self.done(self.leader().propose(level_entry(2, self.random.randbytes(8).hex())))
-        for station in self.running():
-            self.ship(station)
-        self.until(lambda: list(self.place.glob("*.db")))
-        self.run_for(1.0)
-        return self.leader()
-
-    def ship(self, station: Station) -> None:
-        tasks = tasks_of(station)
-        self.threads[station.member_id] = tasks.shipping.worker
-        self.tasks[station.member_id] = tasks.shipping, tasks.backup
-        for task in self.tasks[station.member_id]:
-            task.startService()
-
-    def stop(self, station: Station) -> None:
-        for task in self.tasks.pop(station.member_id, ()):
-            task.stopService()
-        super().stop(station)
-
-    def crash(self, station: Station) -> None:
-        del self.tasks[station.member_id]
-        super().crash(station)
-
-    def restart(self, station: Station) -> None:
-        self.start(station)
-        self.ship(station)
-
-    def state(self) -> dict[str, object]:
-        database = self.leader().member.state.database
-        return self.successResultOf(database.run_after_flush(state_in))
-
-    def now(self) -> str:
-        """The next whole second, after which time goes on."""
-        self.run_for(1 - self.clock.seconds() % 1)
-        text = f"{datetime.fromtimestamp(round(self.clock.seconds()), UTC):%Y-%m-%dT%H:%M:%SZ}"
-        self.run_for(0.1)
-        return text
-
-    def tkv(self, command: str, *options: str) -> Result:
-        return CliRunner().invoke(main, ("snapshot", command, str(self.place), *options), input=self.answers)
-
-    def restore(self, *options: str) -> Result:
-        self.data = Path(tempfile.mkdtemp(dir=self.place.parent))
-        return self.tkv("restore", "--data-dir", str(self.data), *options)
-
-    def restored(self, *options: str) -> dict[str, object]:
-        result = self.restore(*options)
-        self.assertEqual(result.exit_code, 0, result.exception)
-        with closing(sqlite_at(self.data / "twistedkv.db")) as backend:
-            backend.open()
-            return state_in(backend)
-
-    def refused(self, *options: str) -> str:
-        result = self.restore(*options)
-        self.assertEqual((result.exit_code, list(self.data.iterdir())), (1, []), result.output)
-        return result.output + str(result.exception)
-
-    def spans(self) -> list[dict]:
-        return json.loads(self.tkv("list", "-w", "json").stdout)
-
-    def pieces(self) -> list[Path]:
-        return sorted(self.place.glob("changes/*/0*.gz"))
-
-    def put(self, count: int = 1, wait_s: float = 0.0) -> None:
-        for _ in range(count):
-            self.done(self.leader().put(b"k%d" % self.random.randrange(5), self.random.randbytes(8)))
-        self.run_for(wait_s)
-
-    def change_all(self, number: int) -> None:
-        """Make changes of each kind, of which some are refused."""
-        leader, random = self.leader(), self.random
-        revision = leader.member.state.applier.store.revision
-        key, name = b"k%d" % random.randrange(5), f"user{number % 3}"
-        old = pb.RangeRequest(key=key, revision=max(revision - random.randrange(12), 1))
-        compare = pb.Compare(key=key, target=pb.Compare.VALUE, result=pb.Compare.GREATER, value=b"\x40")
-        writes = [{"request_put": {"key": b"txn", "value": b"%d" % number}}, {"request_range": old}]
-        for fields in (
-            {"lease_grant": {"ID": number + 1, "TTL": 1 if number == 0 else 1000}},
-            {"put": {"key": b"leased%d" % number, "lease": number}},
-            {"lease_revoke": {"ID": number - 2}},
-            {"txn": {"compare": [compare], "success": writes, "failure": [{"request_delete_range": {"key": key}}]}},
-            {"compaction": {"revision": revision - 5}},
-            {"auth_user_add": {"name": name, "hashedPassword": "aGFzaA==", "options": {}}},
-            {"auth_role_add": {"name": name}},
-            {"auth_user_delete": {"name": f"user{random.randrange(3)}"}},
-        ):
-            self.done(leader.propose(InternalRaftRequest(**fields)))
-        self.done(leader.put_v2(b"/1/dir/" + key, b"%d" % number), leader.put_v2(b"/1/dir"))
-        self.put(4)
-
+class ShippingTests(ShippingCase):
     def test_any_moment(self) -> None:
         """Every kind of state is as it was, across changes of leader, new snapshots and an outage of the place."""
         self.started(backup_every="1m", enable_v2="true", value_cache_bytes="0")
@@ -212,27 +83,6 @@ class ShippingTests(WiredCase):
         self.done(leader.put_v2(b"/1/k"))
         self.run_for(11.0)
         self.assertEqual(self.restored(), self.state())
-
-    def test_a_long_outage(self) -> None:
-        """Memory is limited, the wait is reported, and the gap is named and followed by a snapshot."""
-        self.patch(backlog, "MAX_BYTES", 4000)
-        leader = self.started(1)
-        self.put(1, 11.0)
-        state = self.state()
-        away = self.place.rename(self.place.with_name("away"))
-        for _ in range(5):
-            self.put(5, 10.0)
-        lost = self.now()
-        waiting, failures = (each.samples[0].value for each in self.tasks[leader.member_id][0].collect())
-        self.assertTrue(waiting > 50 and failures > 1, (waiting, failures))
-        self.run_for(5.0)
-        away.rename(self.place)
-        self.run_for(5.0)
-        self.put(1, 11.0)
-        self.assertEqual(self.restored(), self.state())
-        self.assertIn("gap", self.refused("--at", lost))
-        self.assertIn("gap", self.refused("--rev", "4"))
-        self.assertEqual(self.restored("--index", str(self.spans()[0]["to"]["index"])), state)
 
     def test_missing_and_damaged_objects(self) -> None:
         """Each is named, and the moments before it can still be restored."""
@@ -288,15 +138,6 @@ class ShippingTests(WiredCase):
         self.restart(alone)
         self.put(1, 12.0)
         self.assertEqual(self.restored("--at", time), state)
-
-    def test_a_place_that_hangs(self) -> None:
-        """Clients are served, another member ships their changes, and a stop does not wait for long."""
-        leader = self.started()
-        self.threads[leader.member_id].held = True
-        self.put(3, 14.0)
-        self.assertEqual(self.restored(), self.state())
-        stopping = self.tasks[leader.member_id][0].stopService()
-        self.until(lambda: stopping.called, shipping.STOP_S + 0.1)
 
     def test_separate_directories(self) -> None:
         """Members that do not share a directory each ship all changes."""

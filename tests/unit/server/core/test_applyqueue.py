@@ -9,6 +9,7 @@ from twisted.internet.task import Clock
 from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.support.fakes import slicer_on
 from tests.support.station import HeldWorker, RecordedResult
 from twistedkv.errors import InvariantError, LeaseNotFoundError, MemberNotFoundError, NoSpaceError, RequestTimeoutError
 from twistedkv.pb.encode import HeaderEncoder
@@ -48,7 +49,6 @@ from twistedkv.storage.backend import BackendError, Bucket, DatabaseUnavailableE
 from twistedkv.storage.memory import MemoryBackend
 from twistedkv.storage.mvcc.index import KeyIndex
 from twistedkv.storage.mvcc.store import Store
-from twistedkv.turns import Slicer
 
 READ_OLD = TxnRequest(
     success=[
@@ -127,7 +127,7 @@ class ApplyingTests(SynchronousTestCase):
             header=HeaderEncoder(9, 1),
             write_batch=write_batch,
             clock=self.clock,
-            slicer=Slicer(self.clock, timer=self.clock.seconds),
+            slicer=slicer_on(self.clock),
             metrics=self.metrics,
             database=self.database,
             sweeper=self.sweeper,

@@ -7,13 +7,13 @@ from twisted.internet.task import Clock
 from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.support.fakes import slicer_on
 from twistedkv.errors import LeaseNotFoundError, TooManyRequestsError
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.server.core.leaseclock import CHECKPOINT_S, MAX_REVOKED_PER_SCAN, LeaseClock
 from twistedkv.server.metrics.metrics import LEASE_SECONDS, Distribution
 from twistedkv.slices import SliceSize, at_once
 from twistedkv.state.lease import Lessor
-from twistedkv.turns import Slicer
 
 
 class LeaseClockTests(SynchronousTestCase):
@@ -26,7 +26,7 @@ class LeaseClockTests(SynchronousTestCase):
         self.proposed: list[InternalRaftRequest] = []
         self.answers: list[Deferred[bytes]] = []
         self.failures: list[Failure] = []
-        self.slicer = Slicer(self.clock, timer=self.clock.seconds)
+        self.slicer = slicer_on(self.clock)
         self.leases = self.make()
         self.leases.start()
         self.leases.lead()

@@ -9,6 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.calls import SlowCall
 from twistedkv.errors import Code, StoppedError
+from twistedkv.fairness import Sender
 from twistedkv.pb.methods import RANGE
 from twistedkv.protocols.rpc import Peer, ServerMethod
 from twistedkv.server.core import readmemory
@@ -64,6 +65,17 @@ class ReadMemoryTests(SynchronousTestCase):
         self.assertEqual([runs(first), runs(other), runs(second)], [True, True, False])
         self.pool.release(first)
         self.assertTrue(runs(second))
+
+    def test_many_connections_give_a_client_no_more_turns(self) -> None:
+        def connection_of(client: str) -> Peer:
+            return connection()._replace(sender=Sender(client))
+
+        noisy = [self.reserve(100 * MIB, connection_of("noisy")) for _ in range(20)]
+        quiet = self.reserve(100 * MIB, connection_of("quiet"))
+        self.assertFalse(runs(quiet))
+        for each in noisy[:2]:
+            self.pool.release(each)
+        self.assertEqual([runs(quiet), runs(noisy[4])], [True, False])
 
     def test_a_few_reads_of_a_connection_at_a_time(self) -> None:
         peer = connection()

@@ -323,10 +323,10 @@ class ReceivingTests(ReplicationCase):
         )
         self.assertEqual(
             self.replication.version_json(),
-            b'{"etcdserver":"3.5.33","etcdcluster":"not_decided","storage":"unknown","feature_level":3,"max_learners":3}',
+            b'{"etcdserver":"3.5.33","etcdcluster":"not_decided","storage":"unknown","feature_level":4,"max_learners":3}',
         )
         self.member.state.applier.cluster_version = "3.5.0"
         self.assertEqual(
             self.replication.version_json(),
-            b'{"etcdserver":"3.5.33","etcdcluster":"3.5.0","storage":"3.5.0","feature_level":3,"max_learners":3}',
+            b'{"etcdserver":"3.5.33","etcdcluster":"3.5.0","storage":"3.5.0","feature_level":4,"max_learners":3}',
         )

@@ -338,6 +338,9 @@ DAMAGES = {
         b"authRoles", b"a", Role(name=b"b").SerializeToString()
     ),
     "bucket cluster: 646f776e6772616465 cannot be read": change(b"cluster", b"downgrade", b"[]"),
+    f"bucket cluster: {b'twistedkvQuotas/user'.hex()} cannot be read": change(
+        b"cluster", b"twistedkvQuotas/user", b"\xff"
+    ),
     "bucket members: 6131 cannot be read": change(b"members", b"a1", b"{}"),
     "bucket members: 6131 describes member b2": change(b"members", b"a1", B.to_json()),
     "bucket members_removed: 30 cannot be read": change(b"members_removed", b"0", b""),

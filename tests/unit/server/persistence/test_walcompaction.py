@@ -8,6 +8,7 @@ from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.support.fakes import slicer_on
 from tests.support.station import FaultyDisk, HeldWorker
 from twistedkv.raft.log import RaftLog
 from twistedkv.raft.messages import ConfState, Entry, HardState, Ready, Snapshot, SnapshotMeta
@@ -19,7 +20,6 @@ from twistedkv.server.persistence.walwriter import WALWriter
 from twistedkv.slices import SliceSize
 from twistedkv.storage.backend import BackendError
 from twistedkv.storage.wal.files import WAL, Recovered
-from twistedkv.turns import Slicer
 
 COUNT, CATCH_UP = 20, 5
 
@@ -37,7 +37,7 @@ class WALCompactorTests(SynchronousTestCase):
         self.failures: list[object] = []
         self.writer = self.new_writer()
         self.log = RaftLog()
-        self.slicer = Slicer(self.clock, timer=self.clock.seconds)
+        self.slicer = slicer_on(self.clock)
         self.syncs: list[Deferred[None]] = []
         self.waits = False  # for whoever syncs the database
         self.database_bytes = 0

@@ -28,7 +28,7 @@ class BehindTests(SynchronousTestCase):
             world.write((b"k", b"%d" % number))
         world.settle()
         self.assertEqual(len(slow.unread), 1)
-        self.assertEqual((world.hub.behind, len(world.hub.pending)), (1, 0))
+        self.assertEqual((world.hub.behind, world.hub.pending_revisions), (1, 0))
         self.assertEqual(len(events_of(quick.read())), 3_000)
         slow.room = True
         slow_stream.unpark()

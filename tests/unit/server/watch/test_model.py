@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
+from math import inf
+from random import Random
 from typing import Any
 
 from hypothesis import example, given
@@ -14,7 +16,7 @@ from tests.support.examples import examples
 from tests.support.watchworld import NODELETE, NOPUT, PastChange, WatchWorld, create
 from twistedkv.pb.kv_pb2 import Event
 from twistedkv.pb.rpc_pb2 import WatchCreateRequest, WatchResponse
-from twistedkv.server.watch import history, outbox
+from twistedkv.server.watch import history, hub, outbox
 from twistedkv.server.watch.hub import PROGRESS_INTERVAL_S
 from twistedkv.slices import SliceSize
 from twistedkv.state.watch import events as encoding
@@ -23,6 +25,8 @@ from twistedkv.storage.mvcc.store import KeyChange
 
 KEYS = [b"a", b"aa", b"ab", b"b", b"b\xff", b"c"]
 RANGES = [(b"a", b""), (b"a", b"b"), (b"aa", b"ab"), (b"b", b"\0"), (b"\0", b"\0"), (b"a", b"b\xff"), (b"aa", b"c")]
+
+SEEDS = 40
 
 Action = Callable[[], None]
 
@@ -56,6 +60,8 @@ steps = st.lists(
             st.integers(-3, 0),
             st.sampled_from(["observe", "create", "cancel", "progress", "revoke", "close"]),
         ),
+        st.tuples(st.just("revoke"), st.integers(0, 2), st.sampled_from(RANGES)),
+        st.tuples(st.just("thin"), st.integers(0, 2)),
         st.tuples(st.just("turns"), st.integers(1, 12)),
         st.tuples(st.just("settle")),
         st.tuples(st.just("close"), st.integers(0, 2)),
@@ -74,6 +80,29 @@ steps = st.lists(
 )
 
 
+def _steps_with_moves(random: Random) -> list[tuple[Any, ...]]:
+    """A few steps. Watches come and go so often that their clients move, and few turns pass, so that feeds lag."""
+    number, keys = random.randrange(3), random.choice(RANGES)
+    changes = [(key, random.choice([None, 0, 200])) for key in random.sample(KEYS, random.randint(1, 5))]
+    creation = ("create", number, keys, random.choice([0, 0, 0, -3, 2]), (), random.random() < 0.2, False)
+    weights: list[tuple[int, list[tuple[Any, ...]]]] = [
+        (12, [("write", changes, True)]),
+        (8, [creation] * random.randint(1, 3)),
+        (6, [("thin", number)]),
+        (4, [("progress", number)]),
+        (2, [("revoke", number, keys)]),
+        (2, [("room", number, random.choice([0, 1, 1 << 30, 1 << 30]))]),
+        (2, [("observe", number, keys, 0, random.choice(["create", "cancel", "close"]))]),
+        (2, [("notices",)]),
+        (2, [("settle",)]),
+        (1, [("evict",)]),
+        (1, [("compact", 3)]),
+        (1, [("snapshot", changes, None, False, False)]),
+    ]
+    (chosen,) = random.choices([each for _, each in weights], [weight for weight, _ in weights])
+    return [*chosen, ("turns", random.choice([1, 1, 3, 20]))]
+
+
 class Expectation:
     """The events that one watch should receive."""
 
@@ -85,6 +114,7 @@ class Expectation:
         self.reached = request.start_revision or start - 1  # a notice with a lower revision would repeat events
         self.parts: list[Event] = []  # of a response whose last fragment is still to come
         self.created = self.ended = False
+        self.allowed_until = inf  # the revision at which the permission was revoked
 
     def wanted(self) -> list[PastChange]:
         """The events still to come."""
@@ -116,6 +146,7 @@ class Expectation:
         if not response.events:
             self.notice(response.header.revision)
             return
+        test.assertLessEqual(response.events[-1].kv.mod_revision, self.allowed_until)
         self.parts.extend(response.events)
         if response.fragment:
             return
@@ -145,7 +176,13 @@ class Observer:
     """Observes a range until its first change. Then it calls ``action``, which may change what clients watch."""
 
     def __init__(
-        self, test: SynchronousTestCase, world: WatchWorld, keys: tuple[bytes, bytes], start: int, action: Action
+        self,
+        test: SynchronousTestCase,
+        world: WatchWorld,
+        keys: tuple[bytes, bytes],
+        start: int,
+        action: Action,
+        client: str,
     ) -> None:
         self.test = test
         self.world = world
@@ -153,7 +190,7 @@ class Observer:
         self.start = start
         self.action = action
         self.told = False
-        self.observation = world.hub.observe(*keys, start, self.on_change)
+        self.observation = world.hub.observe(*keys, start, self.on_change, client)
 
     def first_change(self) -> int:
         """The revision that should be reported; 0 if there was none yet."""
@@ -176,7 +213,7 @@ def _within(key: bytes, start: bytes, end: bytes) -> bool:
 
 
 class ModelTests(SynchronousTestCase):
-    """Random changes, compactions, evictions, slow clients and snapshots."""
+    """Random changes, compactions, evictions, slow clients, snapshots, and moves between feeds."""
 
     def setUp(self) -> None:
         """Lower the limits, so that a few small changes reach them."""
@@ -186,6 +223,9 @@ class ModelTests(SynchronousTestCase):
             (encoding, "SHARED_BYTES", 500),
             (outbox, "SHARED_BYTES", 500),
             (outbox, "HELD_BYTES", 900),
+            (hub, "MAX_SHARED_WATCHES", 2),
+            (hub, "MAX_SEPARATE_FEEDS", 1),
+            (hub, "_OBSERVATION_WATCHES", 1),
             (history, "BATCH_BYTES", 2_000),
             (recent_changes, "BATCH_BYTES", 2_000),
         ):
@@ -207,8 +247,24 @@ class ModelTests(SynchronousTestCase):
     ) -> None:
         """Whatever is written, compacted and evicted, and whenever clients read or the state of another member comes
         by a snapshot: no event is missed, repeated or torn from its revision, and a progress notice is true."""
+        self.follow(script, recent, size, "abb")
+
+    def test_clients_move_between_feeds(self) -> None:
+        """The same holds while clients keep moving between the shared feed, their own and that of further clients,
+        mostly in the middle of a batch. And no watch gets a change from after the loss of its permission."""
+        for seed in range(SEEDS):
+            random = Random(seed)
+            script = [step for _ in range(40) for step in _steps_with_moves(random)]
+            size = random.choice([SliceSize(1, 100), SliceSize(2, 900), SliceSize(4, 900)])
+            try:
+                self.follow(script, random.choice([1, 3, 10_000]), size, random.choice(["abc", "abb"]))
+            except Exception as error:
+                raise AssertionError(f"seed {seed}") from error
+
+    def follow(self, script: list[Any], recent: int, size: SliceSize | None, clients: str) -> None:
+        """Take the steps on three streams, whose clients are the letters of ``clients``, and check all responses."""
         world = WatchWorld(recent, fragment_bytes=700, slice_size=size, pending_bytes=1_500)
-        streams = [world.open() for _ in range(3)]
+        streams = [world.open(client) for client in clients]
         expected: list[dict[int, Expectation]] = [{}, {}, {}]
         observers: list[Observer] = []
         asked: list[list[int]] = [[], [], []]  # the revisions at which unanswered progress requests were made
@@ -238,16 +294,23 @@ class ModelTests(SynchronousTestCase):
         def close(number: int) -> None:
             """Close a stream, and open another in its place."""
             streams[number][1].close()
-            streams[number] = world.open()
+            streams[number] = world.open(clients[number])
             expected[number], asked[number] = {}, []
 
-        def observe(keys: tuple[bytes, bytes], start: int, action: Action) -> None:
-            observers.append(Observer(self, world, keys, start, action))
+        def observe(number: int, keys: tuple[bytes, bytes], start: int, action: Action) -> None:
+            observers.append(Observer(self, world, keys, start, action, clients[number]))
+
+        def revoke(number: int, key: bytes) -> None:
+            streams[number][0].denied.add(key)
+            for each in expected[number].values():
+                if each.request.key == key:
+                    each.allowed_until = min(each.allowed_until, world.store.revision)
+            world.hub.check_permissions()
 
         def react(number: int, key: bytes, range_end: bytes, action: str) -> None:
             match action:
                 case "observe":
-                    observe((key, range_end), world.store.revision + 1, lambda: None)
+                    observe(number, (key, range_end), world.store.revision + 1, lambda: None)
                 case "create":
                     watch(number, create(key, range_end=range_end))
                 case "cancel":
@@ -255,7 +318,7 @@ class ModelTests(SynchronousTestCase):
                 case "progress":
                     progress(number)
                 case "revoke":
-                    world.hub.between_batches(streams[number][1].revoke(lambda at, _: "denied" if at == key else ""))
+                    revoke(number, key)
                 case "close":
                     close(number)
 
@@ -285,6 +348,11 @@ class ModelTests(SynchronousTestCase):
                     look(number)
                     streams[number][1].cancel(watch_id)
                     look(number)
+                case ("revoke", number, (key, _)):
+                    revoke(number, key)
+                case ("thin", number):
+                    for watch_id in list(expected[number])[:-1]:
+                        streams[number][1].cancel(watch_id)
                 case ("room", number, room):
                     streams[number][0].most_unread = room
                 case ("progress", number):
@@ -306,7 +374,7 @@ class ModelTests(SynchronousTestCase):
                 case ("observe", number, (key, end), offset, action):
                     start = max(1, world.store.revision + 1 + offset)
                     if start >= world.store.compacted:
-                        observe((key, end), start, partial(react, number, key, end, action))
+                        observe(number, (key, end), start, partial(react, number, key, end, action))
                 case ("turns", count):
                     for _ in range(count):
                         world.turn()
@@ -334,6 +402,7 @@ class ModelTests(SynchronousTestCase):
         for watches in expected:
             for watch in watches.values():
                 self.assertTrue(watch.ended or not watch.wanted(), watch.request)
+                self.assertTrue(watch.ended or watch.allowed_until == inf, watch.request)
         for observer in observers:
             self.assertTrue(observer.told or not observer.first_change())
             observer.observation.cancel()

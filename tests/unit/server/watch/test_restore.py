@@ -205,7 +205,9 @@ class RestoreTests(SynchronousTestCase):
         self.jump(b"2", b"3")
         self.watch(b"k")
         self.world.write((b"k", b"4"))
-        self.assertEqual((self.values(), self.world.database.calls, self.world.hub.synced_revision), ([b"4"], 0, 4))
+        self.assertEqual(
+            (self.values(), self.world.database.calls, self.world.hub.shared.synced_revision), ([b"4"], 0, 4)
+        )
 
     def test_after_stop(self) -> None:
         """A stopped hub does nothing after a snapshot."""

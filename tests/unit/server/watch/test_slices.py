@@ -118,7 +118,7 @@ class TurnTests(SynchronousTestCase):
         """Its changes are freed in slices, here because the last watch has ended."""
         self.watch(1)
         self.world.write(*keys(MANY, b""), dispatch=False)
-        changes = self.world.hub.pending[0].changes
+        changes = self.world.hub.shared.pending[0].changes
         self.assert_sliced(self.stream.close, lambda: len(changes), -MANY)
 
     def test_closing(self) -> None:
@@ -159,7 +159,8 @@ class TurnTests(SynchronousTestCase):
         self.watch()
         self.world.write((b"k", b"allowed"))
         self.world.write((b"k", b"allowed"))
-        self.world.hub.between_batches(self.stream.revoke(lambda key, range_end: "denied"))
+        self.client.denied.add(b"k")
+        self.world.hub.check_permissions()
         self.assert_sliced(lambda: self.world.write((b"k", b"secret")), self.messages, 3 * MANY - self.messages())
         self.assertEqual({event.kv.value for each in self.client.read() for event in each.events}, {b"allowed"})
 
@@ -168,7 +169,7 @@ class TurnTests(SynchronousTestCase):
         self.watch()
         for _ in range(100):
             self.world.write((b"k", bytes(400)))
-            self.assertLessEqual(len(self.world.hub.pending), 25)
+            self.assertLessEqual(self.world.hub.pending_revisions, 25)
         while self.next_turn():
             pass
         self.assertEqual(revisions(self.client, MANY - 1), list(range(2, 102)))
@@ -200,7 +201,7 @@ class CostTests(SynchronousTestCase):
             client.room = True
             stream.unpark()
         self.assertTrue(client.read()[-1].canceled)
-        pair = world.hub.recent.since(2)[0].changes[0].pair
+        pair = world.hub.shared.recent.since(2)[0].changes[0].pair
         self.assertTrue(all(parts[-1] is pair for parts in client.parts))
 
     def test_a_slow_client_holds_little(self) -> None:

@@ -31,6 +31,17 @@ def append(recent: RecentChanges, *change_sets: ChangeSet) -> list[int]:
 class RecentChangesTests(SynchronousTestCase):
     """The history in memory."""
 
+    def test_a_copy_goes_its_own_way(self) -> None:
+        """A copy holds the same taken and pending revisions, and keeps those that the original drops."""
+        original, copy = RecentChanges(max_revisions=2), RecentChanges(max_revisions=2)
+        append(original, change_set(0), change_set(1), change_set(2))
+        original.pending.append(change_set(3))
+        copy.copy_from(original)
+        self.assertEqual((copy.bytes, revisions(copy.since(copy.first))), (original.bytes, [1, 2]))
+        self.assertEqual(append(original, change_set(4)), [1, 2])
+        self.assertEqual([each for each in range(6) if original.holds(each)], [3, 4])
+        self.assertEqual([each for each in range(4) if copy.holds(each)], [1, 2, 3])
+
     def test_keeps_the_newest(self) -> None:
         """The newest revisions are kept without gaps, up to the limit."""
         recent = RecentChanges(max_revisions=5)

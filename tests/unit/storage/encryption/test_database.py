@@ -27,6 +27,7 @@ from twistedkv.storage.encryption import database
 from twistedkv.storage.encryption.database import EncryptedBackend, encrypted
 from twistedkv.storage.keyring import MissingKeyError
 from twistedkv.storage.memory import MemoryBackend
+from twistedkv.storage.mvcc.loading import load
 
 ROWS = [put(number, b"key%d" % number)._replace(value=MARKER * number**3) for number in range(2, 9)]
 RECORDS = {
@@ -96,6 +97,24 @@ class EncryptedTests(SynchronousTestCase):
         list(self.backend.scrub())  # raises if the index does not fit the rows
         sizes = self.backend.columns_at(b"a", b"z", EVERYTHING, 0).value_bytes
         self.assertEqual(sizes, [len(row.value) for row in ROWS])
+
+    def test_lengths_while_switching_on(self) -> None:
+        """A start finds the exact size of the keys, which quotas use, although only some values are encrypted."""
+        self.fill()
+        self.assertFalse(self.open(OLD).rewrite_some())
+        size_bytes = sum(len(row.key) + len(row.value) for row in ROWS)
+        self.assertEqual(load(self.open(OLD), 0).index.size(b"a", b"z"), (len(ROWS), size_bytes))
+
+    def test_lengths_that_a_backend_does_not_tell(self) -> None:
+        """The same for a backend that pages keys, but knows no sizes, with and without encryption."""
+
+        class UnsizedBackend(MemoryBackend):
+            columns_at = None
+
+        size_bytes = sum(len(row.key) + len(row.value) for row in ROWS)
+        for backend in (UnsizedBackend(), EncryptedBackend(UnsizedBackend(), keyring(OLD))):
+            backend.write(Batch(ROWS))
+            self.assertEqual(load(backend, 0).index.size(b"a", b"z"), (len(ROWS), size_bytes))
 
     def test_writes_do_not_delay_a_change(self) -> None:
         """It ends although more rows are written than it takes in a step."""

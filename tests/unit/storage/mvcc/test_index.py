@@ -79,6 +79,8 @@ class KeyIndexAgainstModelTests(SynchronousTestCase):
             self.assertEqual((index.count(start, end), len(index)), (len(expected(start, end)), len(model)))
             revisions = [revision for _, revision in expected(start, end)]
             self.assertEqual(index.digest(start, end), (len(revisions), sum(revisions)))
+            sizes = [len(key) + len(model[key][1]) for key, _ in expected(start, end)]
+            self.assertEqual(index.size(start, end), (len(sizes), sum(sizes)))
             found = entries_of(index)
             self.assertEqual(list(found), sorted(model))
             for key, (revision, pair) in model.items():

@@ -3,24 +3,29 @@
 A poll compares states by their entity tags, and needs no history. So no change between two polls is missed, whichever
 members answer them and whatever is compacted. Polls with equal requests share a watch and the next response. A poll
 has no timer, Deferred or coroutine while it waits.
+
+A client with many polls shares nothing, and they are answered in its own turns, so that they delay nobody else.
 """
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from math import ceil
 from typing import Final, Protocol
 
-from twisted.internet.defer import DeferredSemaphore
+from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.python.failure import Failure
 
+from twistedkv.api.quotas.accounts import WatchCount
 from twistedkv.api.rest.exchange import Exchange, Reading
 from twistedkv.api.rest.problems import Kind, Problem
 from twistedkv.api.rest.requests import Request
-from twistedkv.errors import StoppedError
+from twistedkv.errors import QuotaExceededError, StoppedError
+from twistedkv.fairness import Client, FairQueue
 from twistedkv.protocols.http import Answer
 from twistedkv.protocols.status import LogFailure
 from twistedkv.server.watch.hub import Observation, WatchHub
@@ -28,7 +33,9 @@ from twistedkv.slices import Steps, in_slices
 from twistedkv.turns import Slicer
 
 MAX_POLL_BYTES: Final = 256 << 20  # of all waiting polls of a member; enough for about 75,000
+MAX_SHARED_POLLS: Final = 50  # of one client; its further polls take its own turns
 
+_SHARED_LINE: Final[Client] = "clients with few long polls"
 _POLL_BYTES: Final = 3000  # approximate memory of a poll with a watch and a request head of its own, without its key
 _COPIES: Final = 3  # of its key and its header fields
 _MAX_READS: Final = 500  # of woken polls at a time; one answer of the leader lets all of them go on in the same turn
@@ -52,13 +59,16 @@ class _Poll:
     resource: Resource
     request: Request
     last_tick: int
+    count: WatchCount  # while it waits, it is a watch of its user
     auth_changes: int = 0  # how many there had been when its permission was last checked
+    client: Client = ""  # known from its first wait on
+    line: Client = _SHARED_LINE  # whose turns it takes when it is woken
     group: _Group | None = None  # while it waits
 
 
 @dataclass(eq=False, slots=True)
 class _Group:
-    """The waiting polls with equal requests."""
+    """The waiting polls with equal requests in one line."""
 
     observation: Observation
     polls: dict[_Poll, None] = field(default_factory=dict)
@@ -70,6 +80,29 @@ class _Deadline:
 
     timer: IDelayedCall
     polls: dict[_Poll, None] = field(default_factory=dict)
+
+
+class _ReadTurns:
+    """A semaphore whose waiting lines take turns."""
+
+    def __init__(self, limit: int) -> None:
+        self._free = limit
+        self._waiting: FairQueue[Deferred[None]] = FairQueue()
+
+    def acquire(self, line: Client) -> Deferred[None]:
+        turn: Deferred[None] = Deferred()
+        if self._free:
+            self._free -= 1
+            turn.callback(None)
+        else:
+            self._waiting.append(line, turn)
+        return turn
+
+    def release(self) -> None:
+        if self._waiting:
+            self._waiting.popleft().callback(None)
+        else:
+            self._free += 1
 
 
 @dataclass(kw_only=True, eq=False)
@@ -89,13 +122,15 @@ class Polls:
     has_leader: Callable[[], bool]
     leaderless_s: float
     log_failure: LogFailure
+    count_watches: Callable[[], WatchCount]
 
     def __post_init__(self) -> None:
         self.waiting_bytes = 0
-        self._groups: dict[Request, _Group] = {}  # those whose watch has not fired
+        self._groups: dict[tuple[Request, Client], _Group] = {}  # by line, too; those whose watch has not fired
+        self._counts = Counter[Client]()  # of the waiting polls
         self._deadlines: dict[int, _Deadline] = {}  # by tick; together they have all waiting polls
         self._ended_tick = 0  # the last one whose timer has fired
-        self._turns = DeferredSemaphore(_MAX_READS)
+        self._turns = _ReadTurns(_MAX_READS)
         self._auth_changes = 0
         self._leaderless: IDelayedCall | None = None
         self._stopped = False
@@ -103,7 +138,7 @@ class Polls:
     async def answer(self, exchange: Exchange, resource: Resource, request: Request) -> Answer | None:
         """The response to a read with ``wait``; None if it will be sent later."""
         last_tick = ceil((self.clock.seconds() + request.wait_s) * _TICKS_PER_S)
-        return await self._read(_Poll(exchange, resource, request, last_tick))
+        return await self._read(_Poll(exchange, resource, request, last_tick, self.count_watches()))
 
     def auth_changed(self) -> None:
         """Users or roles have changed, so each poll has to read again with its own permissions."""
@@ -144,7 +179,7 @@ class Polls:
 
     def _read_in_turn(self, poll: _Poll, others: Sequence[_Poll]) -> Steps[None]:
         """Begin to read for a poll that was woken. ``others`` are equal, and get its reading."""
-        yield self._turns.acquire()
+        yield self._turns.acquire(poll.line)
         poll.exchange.run(self._read_for_all(poll, others))
 
     async def _read_for_all(self, poll: _Poll, others: Sequence[_Poll]) -> Answer | None:
@@ -154,7 +189,7 @@ class Polls:
         finally:
             self._turns.release()
             if others:
-                self._run(self._share(reading, others))
+                self._run(self._share(reading, others), poll.line)
         if self._is_answered(poll, reading):
             return reading.answer
         return None if self._wait(poll, reading) else await self._read(poll)
@@ -176,7 +211,7 @@ class Polls:
             return True
         try:
             return self._wait(poll, reading)
-        except (Problem, StoppedError) as error:
+        except (Problem, QuotaExceededError, StoppedError) as error:
             poll.exchange.respond(poll.exchange.explain(error).answer())
             return True
 
@@ -189,7 +224,7 @@ class Polls:
         """Let a poll wait for the next change. Returns False if it has to read again first.
 
         Raises:
-            Problem, StoppedError: it cannot wait.
+            Problem, QuotaExceededError, StoppedError: it cannot wait.
         """
         request = poll.request
         if poll.exchange.is_over:
@@ -200,11 +235,16 @@ class Polls:
             return False
         if self.waiting_bytes + _size_of(poll) > MAX_POLL_BYTES:
             raise Problem(Kind.TOO_MANY_REQUESTS, "This member has too many long polls. Ask another member.")
+        poll.count.check(poll.exchange.user)
+        poll.count.add(1)
         self.waiting_bytes += _size_of(poll)
-        group = self._groups.get(request)
+        poll.client = client = poll.exchange.client
+        self._counts[client] += 1
+        poll.line = line = client if self._counts[client] > MAX_SHARED_POLLS else _SHARED_LINE
+        group = self._groups.get((request, line))
         if group is None:
-            observation = self.hub.observe(*request.keys, 0, partial(self._changed, request))
-            group = self._groups[request] = _Group(observation)
+            observation = self.hub.observe(*request.keys, 0, partial(self._changed, request, line), line)
+            group = self._groups[request, line] = _Group(observation)
         deadline = self._deadlines.get(poll.last_tick)
         if deadline is None:
             deadline = self._deadlines[poll.last_tick] = _Deadline(self._timer_for(poll.last_tick))
@@ -218,10 +258,14 @@ class Polls:
         if group is None:
             return
         poll.exchange.on_cancel = None
+        poll.count.add(-1)
         self.waiting_bytes -= _size_of(poll)
+        self._counts[poll.client] -= 1
+        if not self._counts[poll.client]:
+            del self._counts[poll.client]
         del group.polls[poll]
         if not group.polls and not group.observation.closed:
-            self._groups.pop(poll.request).observation.cancel()
+            self._groups.pop((poll.request, poll.line)).observation.cancel()
         deadline = self._deadlines[poll.last_tick]
         del deadline.polls[poll]
         if not deadline.polls:
@@ -237,10 +281,10 @@ class Polls:
 
     # --- waking ------------------------------------------------------------------------------------
 
-    def _changed(self, request: Request, revision: int, changes: object) -> None:
-        group = self._groups.pop(request)
+    def _changed(self, request: Request, line: Client, revision: int, changes: object) -> None:
+        group = self._groups.pop((request, line))
         group.observation.cancel()
-        self._wake(group.polls)
+        self._run(self._read_again(list(group.polls)), line)
 
     def _time_is_up(self, tick: int) -> None:
         """The polls read once more, because only that shows that this member has missed no change."""
@@ -252,9 +296,11 @@ class Polls:
         self._wake(self._all())  # their reads are refused
 
     def _wake(self, polls: Iterable[_Poll]) -> None:
-        woken = list(polls)
-        if woken:
-            self._run(self._read_again(woken))
+        by_line: dict[Client, list[_Poll]] = {}
+        for poll in polls:
+            by_line.setdefault(poll.line, []).append(poll)
+        for line, woken in by_line.items():
+            self._run(self._read_again(woken), line)
 
     def _read_again(self, polls: list[_Poll]) -> Steps[None]:
         """Let one poll of each request read, for all of them."""
@@ -268,8 +314,8 @@ class Polls:
             for first, *others in by_request.values():
                 yield from self._read_in_turn(first, others)
 
-    def _run(self, steps: Steps[None]) -> None:
-        self.slicer.run(steps).addErrback(self._failed)
+    def _run(self, steps: Steps[None], line: Client) -> None:
+        self.slicer.run(steps, line).addErrback(self._failed)
 
     def _failed(self, failure: Failure) -> None:
         if failure.value is not None and not failure.check(StoppedError):

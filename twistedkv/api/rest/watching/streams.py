@@ -18,6 +18,7 @@ from twistedkv.api.rest.requests import Headers, Request
 from twistedkv.api.rest.watching import events
 from twistedkv.api.rest.watching.events import Cursor, Encoded, Position
 from twistedkv.errors import Code, FutureRevisionError, KVError, RPCError, error_of
+from twistedkv.fairness import Client
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.methods import WATCH
 from twistedkv.protocols.http import Answer, Fields
@@ -74,8 +75,8 @@ class Streams:
             _Stream(self, exchange, call.head._replace(path=WATCH.path), position).start(request)
         return None
 
-    def encode(self, message: Sequence[bytes], cursor: Cursor) -> Steps[Encoded]:
-        """Encode a large response, or wait for another stream's encoding of it."""
+    def encode(self, message: Sequence[bytes], cursor: Cursor, client: Client) -> Steps[Encoded]:
+        """Encode a large response in the turns of ``client``, or wait for another stream's encoding of it."""
         name = (cursor, *message)
         known = self._encodings.get(name)
         if isinstance(known, Encoded):
@@ -87,7 +88,8 @@ class Streams:
             self._encodings[name] = waiting
             if len(self._encodings) > KEPT_ENCODINGS:
                 self._encodings.popitem(last=False)
-            self.slicer.run(events.encode(message, cursor, self.slicer.size)).addBoth(self._encoded, name, waiting)
+            encoding = self.slicer.run(events.encode(message, cursor, self.slicer.size), client)
+            encoding.addBoth(self._encoded, name, waiting)
         result: Encoded = yield encoded
         return result
 
@@ -106,7 +108,8 @@ def refusal(problem: Problem, headers: Headers) -> Answer:
     should try again, as it must during each restart and election. That event repeats the client's ID, because by the
     standard, a client forgets it at the first event of a new connection.
     """
-    if headers.wants_stream and headers.last_event_id and problem.kind.passes:
+    may_pass = problem.kind.passes or problem.kind is Kind.QUOTA_EXCEEDED  # its lost stream may still count as a watch
+    if headers.wants_stream and headers.last_event_id and may_pass:
         return Answer(200, _FIELDS, Position.parse(headers.last_event_id).line + events.failed(problem))
     return problem.answer()
 
@@ -162,7 +165,7 @@ class _Stream(Call):
             return
         self._queue.append(parts)
         if len(self._queue) == 1:
-            encoding = self._streams.slicer.run(self._write_queue())
+            encoding = self._streams.slicer.run(self._write_queue(), self.client)
             if not encoding.called:  # otherwise the watch service is still sending, and has not seen a full stream
                 self._encoding = encoding.addCallback(lambda _: self._has_room())
             encoding.addErrback(self._broke)
@@ -191,7 +194,7 @@ class _Stream(Call):
 
     def _write_queue(self) -> Steps[None]:
         while self._queue:
-            encoded = yield from self._streams.encode(self._queue[0], self._cursor)
+            encoded = yield from self._streams.encode(self._queue[0], self._cursor, self.client)
             self._write(encoded)
             if self._queue:  # unless that has ended the stream
                 self._queue.popleft()

@@ -17,11 +17,11 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from twistedkv.api.services.replies import ResponseHeaders, replying
-from twistedkv.errors import Code, CompactedError, KVError, RPCError
+from twistedkv.errors import Code, CompactedError, KVError, QuotaExceededError, RateLimitedError, RPCError
 from twistedkv.pb.keys import prefix_end
 from twistedkv.pb.methods import LEASE_GRANT, RANGE, Method, Q, R
 from twistedkv.pb.rpc_pb2 import LeaseGrantRequest, RangeRequest
-from twistedkv.protocols.rpc import Call, Handler, ServerMethod
+from twistedkv.protocols.rpc import Call, Cost, Handler, ServerMethod
 from twistedkv.server.watch.hub import Observation, WatchHub
 from twistedkv.storage.mvcc.store import KeyChange
 
@@ -35,6 +35,8 @@ _log = Logger()
 
 class _UnaryCall(Call):
     """An internal unary call, with the headers and the peer of the client's call."""
+
+    cost = Cost.NOTHING
 
     def __init__(self, method: ServerMethod, outer: Call, message: bytes) -> None:
         super().__init__(method, outer.head, outer.peer, message)
@@ -139,7 +141,7 @@ class InnerCalls:
 
         told: Deferred[tuple[int, list[KeyChange]]] = Deferred(stop)
         try:
-            observing = self.services.hub.observe(key, range_end, start_revision, tell)
+            observing = self.services.hub.observe(key, range_end, start_revision, tell, self.outer.client)
         except CompactedError:
             told.callback((start_revision, []))
         return told
@@ -148,7 +150,8 @@ class InnerCalls:
 def methods_with_inner_calls(services: KeyServices, steps: Mapping[Method[Any, Any], Steps]) -> list[ServerMethod]:
     """The methods of a service, for the method table. Each one runs its ``steps`` and replies with their result.
 
-    As in etcd, errors of internal calls reach the client with their text, but always with code UNKNOWN.
+    As in etcd, errors of internal calls reach the client with their text, but with code UNKNOWN. Only refusals
+    because of quotas, which etcd does not have, keep their code.
     """
 
     def handler(take: Steps) -> Handler:
@@ -156,6 +159,8 @@ def methods_with_inner_calls(services: KeyServices, steps: Mapping[Method[Any, A
             request = call.method.request.FromString(call.message)
             try:
                 return await take(InnerCalls(services, call), request)
+            except (QuotaExceededError, RateLimitedError):
+                raise
             except KVError as error:
                 raise RPCError(Code.UNKNOWN, str(error)) from error
 

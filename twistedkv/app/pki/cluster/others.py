@@ -100,7 +100,7 @@ class OtherMembers:
                 reason = "it has another CA"
             if reason:
                 raise refusal(
-                    f"{name_of(member)} cannot manage certificates, because {reason}; see docs/certificates.md"
+                    f"{name_of(member)} cannot manage certificates, because {reason}; see tkv help certificates"
                 )
             if not status.has_key:
                 all_have_key = False

@@ -55,7 +55,7 @@ class Trust:
         """Raise an RPCError with the reason if this member could not follow a register."""
         reason = self.why_not_manageable()
         if reason:
-            raise refusal(f"this member cannot manage certificates, because {reason}; see docs/certificates.md")
+            raise refusal(f"this member cannot manage certificates, because {reason}; see tkv help certificates")
 
     def authorities(self) -> list[x509.Certificate]:
         """The CAs that clients have to trust, the old one first."""

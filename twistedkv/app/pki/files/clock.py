@@ -5,7 +5,11 @@ start or for a day never gets that far, and a member that really was off for yea
 return. The confirmed reading is kept in a file beside the certificates, and two rules follow from it:
 
 - A new certificate is valid both by the clock and by the confirmed reading, so it works whichever of them is right.
-- What cannot be undone, such as forgetting a certificate or dropping a CA, happens by the confirmed reading.
+- What cannot be undone, such as forgetting a certificate or dropping a CA, happens by the confirmed reading: at
+  most a week after it. The replacement of a CA begins at most a year after that.
+
+In a member's first three days, a new certificate is valid since 2025, but a server's begins at most a year and a week
+before it is issued. A wrong time is also confirmed if the clock is set further ahead from it, by up to MAX_STEP.
 
 Other members are not asked, because there may be none, and because one bad time server misleads all of them.
 """

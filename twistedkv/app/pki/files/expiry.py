@@ -53,7 +53,7 @@ class CertificateDates(PeriodicTask, Collector):
         """Return the metric."""
         family = GaugeMetricFamily(
             "twistedkv_certificate_expiration_timestamp_seconds",
-            "When the first certificate in a file expires, in seconds since 1970.",
+            "The earliest expiry time of the certificates in a file, in seconds since 1970.",
             labels=["file"],
         )
         in_use = self._in_use()

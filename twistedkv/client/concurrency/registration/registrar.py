@@ -23,7 +23,7 @@ from twistedkv.client.kv.instances import Instance
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.endpoints import ConnectError
 from twistedkv.client.transport.retry import is_outage
-from twistedkv.errors import Code, KVError, LeaseNotFoundError, PermissionDeniedError, RPCError
+from twistedkv.errors import Code, KVError, LeaseNotFoundError, PermissionDeniedError, QuotaExceededError, RPCError
 from twistedkv.pb.keys import as_bytes
 from twistedkv.waiting.deferreds import DeferredGroup, first_of
 
@@ -119,7 +119,8 @@ class _Registrar(PersistentTask):
     async def _clean_up(self) -> None:
         async def leave_and_revoke() -> None:
             try:
-                await self._withdraw()
+                if not self._was_refused_at_start:  # the attempt would need another lease, and be refused, too
+                    await self._withdraw()
             except KVError as error:
                 if is_outage(error):
                     raise
@@ -132,6 +133,10 @@ class _Registrar(PersistentTask):
             )
         finally:
             self._writer.lease.abandon()
+
+    @property
+    def _was_refused_at_start(self) -> bool:
+        return self._failure is not None and isinstance(self._failure.value, QuotaExceededError)
 
     def _halt(self) -> None:
         """End all that runs in the background, except the renewal of the lease."""
@@ -218,15 +223,17 @@ class _Registrar(PersistentTask):
 
 
 class Registration(_Registrar):
-    """Keeps a key in the cluster until the end of the block, and creates it again if it is gone after an outage.
+    """Keeps a key in the cluster until the end of the ``async with`` block, and creates it again after an outage.
 
-    If another program sets the same key, it keeps that program's value until that is gone. An :class:`Instance` also
-    has a report with the results of its checks, and has no key while it is in maintenance.
+    If another program sets the same key, that program's value stays until its key is deleted. An :class:`Instance` also
+    has a report with the results of its checks, and has no key while it is disabled.
+
+    With checks, the key exists only while all of them pass. The block then begins without waiting for the key, because
+    the program may only pass the checks inside the block.
 
     Args:
         ttl_s: how long the key remains if this program crashes.
-        check: one or several. The key exists only while all pass. The block then begins without waiting for the key,
-            because the program may only pass the checks inside the block.
+        check: one check or several.
     """
 
     def __init__(self, channel: Channel, key: bytes | Instance, value: bytes, ttl_s: int, check: Checks = None) -> None:

@@ -15,7 +15,7 @@ from twistedkv.client.concurrency.registration.access import Span
 from twistedkv.client.kv.watcher import Watcher, cancel_error
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.retry import LASTING
-from twistedkv.errors import Code, KVError, PermissionDeniedError
+from twistedkv.errors import Code, KVError, PermissionDeniedError, QuotaExceededError
 from twistedkv.pb.rpc_pb2 import WatchCreateRequest
 
 _MAX_SEPARATE: Final = 8  # more services share a watch, which also gets the changes of all services between them
@@ -75,7 +75,7 @@ class Watches:
                     del self._running[span]
                     self.follow(self._groups)
                     return
-                if error.code in LASTING:
+                if error.code in LASTING or isinstance(error, QuotaExceededError):
                     self._missed(self._keys[span])  # comparing the keys shows what is refused
                     pause_s = _REFUSED_PAUSE_S
             await deferLater(self._channel.reactor, pause_s)

@@ -18,6 +18,7 @@ from twistedkv.errors import (
     LeaseNotFoundError,
     NoSpaceError,
     PermissionDeniedError,
+    QuotaExceededError,
     RequestTooLargeError,
     TooManyOpsError,
 )
@@ -181,7 +182,7 @@ class Writer:
                     # A put needs the permission for all keys of its lease, so the fault is with another service.
                     self.lease.abandon()
                 raise
-        except NoSpaceError:
+        except (NoSpaceError, QuotaExceededError):
             await self._delete_only()
             raise
 
@@ -201,7 +202,7 @@ class Writer:
             write.claim.answered(write.request, answer.response_txn, response.header.revision)
 
     async def _delete_only(self) -> None:
-        """A full database takes no report, but an instance that has failed must still leave."""
+        """A full database or prefix takes no report, but an instance that has failed must still leave."""
         writes = []
         for claim in self._due:
             if self._access(claim) is not Access.NONE and not claim.is_wanted:

@@ -27,6 +27,7 @@ declare namespace server {
     "move-leader": [{ id: string }, null];
     "promote-member": [{ id: string }, null];
     queues: [{ names: string[] }, Queue[]];
+    quotas: [Empty, Quotas];
     "remove-member": [{ id: string }, null];
     "revision-at": [{ time: number }, number];
     rights: [Empty, Rights];
@@ -201,6 +202,20 @@ declare namespace server {
   };
   type Verdict = { isAllowed: boolean; grants: (etcd.Permission & { role: string })[] };
   type Access = { roles: string[]; isRoot: boolean; read: Verdict; write: Verdict };
+
+  // Quotas; see admin/quotas.py
+  type Limit = "size_bytes" | "keys" | "writes" | "reads" | "watches" | "leases";
+  type Meter = { name: Limit; used: number; limit: number | null; isHigh: boolean; isDefault: boolean; member: string };
+  type QuotaSubject = {
+    kind: "prefix" | "every_user" | "user";
+    name: string;
+    onlyWarns: boolean;
+    isExempt: boolean;
+    refused: number;
+    warned: number;
+    meters: Meter[];
+  };
+  type Quotas = { subjects: QuotaSubject[]; notes: string[]; isOneMember: boolean };
 
   // The cluster; see monitor.py
   type Rights = { isAdmin: boolean; onlyMember?: string };

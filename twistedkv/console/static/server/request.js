@@ -10,7 +10,14 @@ export class ApiError extends Error {
 }
 
 /** The codes of gRPC that the page treats specially. */
-export const Code = { NOT_FOUND: 5, PERMISSION_DENIED: 7, ABORTED: 10, UNAVAILABLE: 14, UNAUTHENTICATED: 16 };
+export const Code = {
+  NOT_FOUND: 5,
+  PERMISSION_DENIED: 7,
+  ABORTED: 10,
+  UNIMPLEMENTED: 12,
+  UNAVAILABLE: 14,
+  UNAUTHENTICATED: 16,
+};
 
 export const NO_RESPONSE = "The server of this page does not respond. If you have stopped the console, start it again.";
 

@@ -5,6 +5,17 @@ It needs locks that belong to a session, that only one session of all servers ca
 
 The abstract methods are all that a plugin has to write; ``docs/plugins.md`` has an example, and
 :mod:`twistedkv.storage.contract.log` has the tests. The caller ends the transactions that these methods begin.
+
+=========================================================  ===================================
+If the database                                            also override
+=========================================================  ===================================
+can return from a commit before its replicas have it       ``check_commit``
+can become read-only, or stop syncing, during a session    ``confirm``
+limits the size of a statement                             ``max_append_bytes``
+has no ``EXTRACT(epoch FROM …)``                           ``unix_time``
+tells a full disk or a rejection from a lost session       ``is_disk_full``, ``keeps_session``
+has a faster way to commit one row, or to read all         ``wal_writer``, ``wal_rows``
+=========================================================  ===================================
 """
 
 from __future__ import annotations

@@ -1,0 +1,102 @@
+"""The view of quotas, and writes that a quota refuses."""
+
+from __future__ import annotations
+
+from playwright.sync_api import Locator, expect
+
+from tests.console.browser import NARROW, BrowserCase
+from tests.console.folders import MARKUP
+from tests.support.clients.quotas import set_quota
+from tests.support.console import PASSWORD
+from tests.support.servers.processes import TwistedkvProcess
+from twistedkv.pb import rpc_pb2 as pb
+from twistedkv.pb.auth_pb2 import Permission
+
+
+class QuotaTests(BrowserCase):
+    def subject(self, name: str) -> Locator:
+        """The row of a prefix or a user."""
+        return self.page.get_by_role("listitem").filter(has=self.page.get_by_role("heading", name=name, exact=True))
+
+    def test_prefixes(self) -> None:
+        """Prefixes are marked from 80 % on, and then come first. Their names stay text, and fit a narrow screen."""
+        self.start_server()
+        page = self.open_console("--read-only", view="quotas", size=NARROW)
+        expect(page.get_by_role("region", name="Prefixes")).to_contain_text("tkv quota set")
+        odd = MARKUP + "x" * 100
+        set_quota(self.kv, prefix=b"a/", keys=0)
+        set_quota(self.kv, prefix=b"b/", keys=5, size_bytes=1000)
+        set_quota(self.kv, prefix=b"c/", keys=1, warn=True)
+        set_quota(self.kv, prefix=odd.encode() + b"\xff", keys=1)
+        self.put_all({"b/1": "", "b/2": "", "b/3": "", "c/1": "", "c/2": ""})
+        self.kv.call(pb.PutRequest(key=b"a/1"))
+        self.return_to(page)
+        names = page.get_by_role("heading", level=3)
+        expect(names).to_have_text(["c/", odd + r"\xff", "a/", "b/"])
+        expect(self.subject("c/").locator(".badge")).to_contain_text(["over", "warns"])
+        expect(self.subject("c/")).to_contain_text("200 %")
+        expect(self.subject("a/")).to_contain_text("1 request refused")
+        expect(self.subject("b/").get_by_role("meter", name="Keys")).to_have_attribute("aria-valuenow", "60")
+        expect(self.subject("b/").locator(".warning")).to_have_count(0)
+        self.put("b/4")
+        self.return_to(page)
+        expect(self.subject("b/").locator(".measure.warning")).to_contain_text("4 of 5")
+        expect(names.nth(1)).to_have_text("b/")
+        for box in (page.get_by_role("main"), page.get_by_role("navigation")):
+            self.assertTrue(box.evaluate("box => box.scrollWidth <= box.clientWidth"))
+        page.get_by_role("searchbox").fill("B/")
+        expect(names).to_have_text(["b/"])
+        names.get_by_role("link").click()
+        expect(page.get_by_role("rowheader")).to_have_count(4)
+
+    def test_users(self) -> None:
+        """Root sees all users, and another user only its own limits and prefixes."""
+        self.start_server()
+        set_quota(self.kv, every_user=True, leases=2)
+        for prefix in (b"shop/", b"bank/"):
+            set_quota(self.kv, prefix=prefix, keys=5)
+        page = self.open_console(view="quotas")
+        expect(page.get_by_role("note")).to_contain_text("authentication")
+        self.add_users(shop=[Permission(key=b"shop/", range_end=b"shop0")], bank=[])
+        for user in ("bank", "shop", "shop"):
+            self.act_as(user)
+            self.call(pb.LeaseGrantRequest(TTL=1000))
+        self.open_console("--user", f"root:{PASSWORD}", view="quotas")
+        expect(self.subject("shop").locator(".measure.danger")).to_contain_text("2 of 2")
+        expect(self.subject("bank")).to_contain_text("1 of 2")
+        expect(page.get_by_role("note")).to_have_count(0)
+        self.open_console("--user", f"shop:{PASSWORD}", view="quotas")
+        expect(page.get_by_role("heading", level=3)).to_have_text(["shop/", "shop"])
+
+    def test_member_that_is_down(self) -> None:
+        """The page names a member whose use it lacks."""
+        cluster = self.cluster_of(*[TwistedkvProcess] * 3)
+        cluster.start()
+        self.use(cluster.leader())
+        set_quota(self.kv, prefix=b"a/", keys=5)
+        stopped = next(each for each in cluster.members if each is not self.server)
+        stopped.kill9()
+        page = self.open_console(view="quotas")
+        expect(self.subject("a/")).to_contain_text("0 of 5")
+        expect(page.get_by_role("note").filter(has_text="not included")).to_contain_text(stopped.name)
+
+    def test_refused_writes(self) -> None:
+        """The editor and the dialog of a plan show the limit, and keep what was typed."""
+        self.start_server()
+        self.put_all({"a/port": "80", "b/1": "x" * 50})
+        set_quota(self.kv, prefix=b"a/", size_bytes=37)
+        page = self.open_console(view="keys/a/port")
+        self.press("Edit")
+        field = page.get_by_label("New value")
+        expect(field).to_have_text("80")
+        field.fill("8" * 50)
+        self.press("Save")
+        expect(page.get_by_role("alert")).to_contain_text("37 B")
+        expect(field).to_have_text("8" * 50)
+        self.press("Cancel")
+        page.evaluate("location.hash = '#/keys/b/'")
+        expect(page.get_by_label("Value of b/1")).to_be_visible()
+        self.choose("Copy to")
+        self.confirm("Copy 1 key", name="a/")
+        expect(self.dialog().get_by_role("alert")).to_contain_text("37 B")
+        self.assertEqual(self.call(pb.RangeRequest(key=b"a/1")).count, 0)

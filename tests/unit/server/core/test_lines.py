@@ -1,0 +1,136 @@
+"""Clients take turns with their writes, on a real member whose disk or database the test holds up."""
+
+from tests.support.membercase import MemberCase
+from tests.support.station import RecordedResult
+from twistedkv.errors import RequestTimeoutError, StoppedError, TooManyRequestsError
+from twistedkv.fairness import SHARED_FOR_S
+from twistedkv.pb.etcdserver_pb2 import Request
+from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
+from twistedkv.pb.rpc_pb2 import PutRequest
+from twistedkv.server.core import lines
+from twistedkv.server.persistence import database, writebehind
+
+LARGE = 500_000
+
+
+class WriteLinesTests(MemberCase):
+    def setUp(self):
+        super().setUp()
+        self.member = self.start()
+        self.addCleanup(self.station.crash)
+        self.proposer = self.member.requests.proposer
+        self.crowd = self.member.host.slicer.crowd
+
+    def put(self, client, value_bytes=1):
+        self.crowd.note(client)
+        result = RecordedResult()
+        result.client = client
+        request = InternalRaftRequest(put=PutRequest(key=client.encode(), value=bytes(value_bytes)))
+        self.proposer.propose(request.SerializeToString(), result)
+        return result
+
+    def share(self):
+        self.crowd.note("quiet")
+        self.crowd.note("noisy")
+
+    def settle(self):
+        self.clock.pump([0.01] * 20)
+
+    def assert_in_order(self, results):
+        revisions = [each.revision for each in results]
+        self.assertEqual(revisions, sorted(revisions))
+
+    def test_a_quiet_client_overtakes_many_small_writes(self):
+        self.share()
+        noisy = [self.put("noisy") for _ in range(3000)]
+        quiet = self.put("quiet")
+        self.settle()
+        self.assertLess(quiet.revision, 1100)
+        self.assert_in_order(noisy)
+
+    def test_a_quiet_client_overtakes_large_writes(self):
+        self.share()
+        noisy = [self.put("noisy", LARGE) for _ in range(40)]
+        quiet = self.put("quiet")
+        self.settle()
+        self.assertLess(quiet.revision, 15)
+        self.assert_in_order(noisy)
+
+    def test_a_client_that_is_alone_waits_in_no_line(self):
+        for _ in range(40):
+            self.put("noisy", LARGE)
+        self.assertEqual(self.proposer.lines.held_bytes, 0)
+
+    def test_two_noisy_clients_get_equal_shares(self):
+        self.share()
+        first = [self.put("first", LARGE) for _ in range(30)]
+        second = [self.put("second", LARGE) for _ in range(30)]
+        self.settle()
+        self.assertLess(second[14].revision, first[-1].revision)
+
+    def test_the_members_own_writes_wait_in_no_line(self):
+        self.share()
+        noisy = [self.put("noisy", LARGE) for _ in range(40)]
+        own = self.station.put(b"own", bytes(LARGE))
+        self.settle()
+        self.assertLess(own.revision, noisy[15].revision)
+
+    def test_a_slow_database_stops_large_writes_before_it_stops_all(self):
+        self.patch(database, "BACKLOG_BYTES", 16 << 20)
+        self.patch(writebehind, "FULL_BYTES", 4 << 20)
+        worker = self.station.slow_database()
+        self.share()
+        noisy = [self.put("noisy", LARGE) for _ in range(60)]
+        self.settle()
+        quiet = self.put("quiet")
+        self.settle()
+        self.assertEqual([quiet.done, noisy[-1].done], [True, False])
+        worker.release()
+        self.settle()
+        self.assert_in_order(noisy)
+
+    def test_only_the_client_with_the_most_is_refused(self):
+        self.patch(lines, "MAX_HELD_BYTES", 5 * LARGE)
+        self.share()
+        noisy = [self.put("noisy", LARGE) for _ in range(30)]
+        others = [self.put("other", LARGE) for _ in range(5)]
+        self.settle()
+        self.assertIsInstance(noisy[-1].error, TooManyRequestsError)
+        self.assertEqual([each.error for each in others], [None] * 5)
+        self.assertEqual(self.proposer.lines.held_bytes, 0)
+
+    def test_the_line_empties_when_the_others_have_left(self):
+        self.station.slow_disk()
+        self.share()
+        for _ in range(40):
+            self.put("noisy", LARGE)
+        self.clock.advance(SHARED_FOR_S)
+        self.assertEqual(self.proposer.lines.held_bytes, 0)
+
+    def test_v2_writes_in_line_are_refused_like_the_others(self):
+        """Each refusal lets another write leave the line. That one must not get into the log unchecked."""
+        refusal = TooManyRequestsError()
+        self.proposer.proposals.v2_refusal = lambda: refusal
+        self.share()
+        results = [RecordedResult() for _ in range(20)]
+        for result in results:
+            result.client = "noisy"
+            self.proposer.propose_v2(Request(Method="PUT", Path=b"/1/k", Val=bytes(LARGE)).SerializeToString(), result)
+        self.settle()
+        self.assertEqual([each.error for each in results], [refusal] * 20)
+
+    def test_writes_in_line_time_out(self):
+        self.station.slow_disk()
+        self.share()
+        noisy = [self.put("noisy", LARGE) for _ in range(40)]
+        for _ in range(75):
+            self.share()
+            self.clock.advance(0.1)
+        self.assertIsInstance(noisy[-1].error, RequestTimeoutError)
+
+    def test_writes_in_line_fail_when_the_member_stops(self):
+        self.share()
+        noisy = [self.put("noisy", LARGE) for _ in range(40)]
+        self.stop(self.member)
+        self.assertEqual({type(each.error) for each in noisy}, {StoppedError})
+        self.assertEqual(self.clock.getDelayedCalls(), [])

@@ -1,0 +1,48 @@
+"""Puts the quotas of a member together."""
+
+from __future__ import annotations
+
+from twistedkv.api.quotas.members import OtherMembers
+from twistedkv.api.quotas.metrics import QuotaMetrics
+from twistedkv.api.quotas.prefixes import PrefixLimits
+from twistedkv.api.quotas.report import Report
+from twistedkv.api.quotas.service import QuotaService
+from twistedkv.api.quotas.users import UserLimits
+from twistedkv.api.services.replies import ResponseHeaders
+from twistedkv.server.member import Member
+
+
+class MemberQuotas:
+    """The quotas at one member. They are enforced from :meth:`start` to :meth:`stop`."""
+
+    def __init__(self, member: Member) -> None:
+        applier, members = member.state.applier, OtherMembers(member.cluster)
+        self.prefixes = PrefixLimits(applier=applier, reads=member.requests.reads, monotonic_s=member.host.monotonic_s)
+
+        self.users = UserLimits(applier=applier, monotonic_s=member.host.monotonic_s)
+
+        self.report = Report(applier=applier, members=members, prefixes=self.prefixes, users=self.users)
+        self.metrics = QuotaMetrics(
+            applier=applier, prefixes=self.prefixes, users=self.users, slicer=member.host.slicer
+        )
+        self.service = QuotaService(
+            applier=applier,
+            has_leader=lambda: member.has_usable_leader,
+            headers=ResponseHeaders(member.cluster.header, applier.store, member.wal.node),
+            members=members,
+            proposer=member.requests.proposer,
+            random=member.host.random,
+            reads=member.requests.reads,
+            report=self.report,
+            slicer=member.host.slicer,
+        )
+
+    def start(self) -> None:
+        """Start following the quotas. Must be called before the interceptor is started."""
+        self.prefixes.start()
+        self.users.start()
+
+    def stop(self) -> None:
+        """Stop following the quotas."""
+        self.users.stop()
+        self.prefixes.stop()

@@ -1,0 +1,131 @@
+"""The room that this member reserves for writes from their proposal until their answer.
+
+Without it, a thousand writes that arrive together would all find the same room free. Several writes of one key need its
+room only once, so clients that race to create the last key that fits all get their transaction's own answer.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+from typing import Protocol
+
+from twistedkv.api.quotas.growth import NOTHING, Size, growth_of_key
+from twistedkv.fairness import Client
+from twistedkv.server.waiters import Waiter
+from twistedkv.state.keyset import KeySet
+from twistedkv.storage.mvcc.store import Store
+
+Puts = Sequence[tuple[bytes, int]]
+"""Keys, each with the length of its new value."""
+
+
+class WriteWaiter(Waiter[bytes], Protocol):
+    """Takes the answer to a client's write, as a call does."""
+
+    def reply_parts(self, parts: list[bytes]) -> None:
+        """The write was applied, and has a large response."""
+
+
+@dataclass(eq=False, slots=True)
+class _Key:
+    value_bytes: list[int] = field(default_factory=list)  # of each put in flight
+    reserved: Size = NOTHING  # what the largest of them would add
+
+
+class InFlight:
+    """The writes to limited prefixes that wait for their answer.
+
+    Args:
+        prefixes_of: returns the prefixes with a quota that a key has.
+
+    Attributes:
+        reserved: by prefix; a prefix may be missing if nothing is reserved for it.
+        spent: the keys whose deletion or shortening makes the room for one of these writes.
+    """
+
+    def __init__(self, store: Store, prefixes_of: Callable[[bytes], Sequence[bytes]]) -> None:
+        self.reserved: dict[bytes, Size] = {}
+        self.spent = KeySet()
+        self._store = store
+        self._prefixes_of = prefixes_of
+        self._keys: dict[bytes, _Key] = {}
+
+    def reserved_for(self, key: bytes) -> Size:
+        """The room that is reserved for one key."""
+        found = self._keys.get(key)
+        return NOTHING if found is None else found.reserved
+
+    def add(self, puts: Puts, spent: KeySet | None) -> None:
+        """Reserve room for a write. ``spent`` must not overlap that of another write."""
+        for key, value_bytes in puts:
+            found = self._keys.get(key)
+            if found is None:
+                found = self._keys[key] = _Key()
+            found.value_bytes.append(value_bytes)
+            self._update(key, found)
+        if spent is not None:
+            self.spent.update(spent)
+
+    def remove(self, puts: Puts, spent: KeySet | None) -> None:
+        """Undo :meth:`add`, because the write was applied or has failed."""
+        for key, value_bytes in puts:
+            found = self._keys[key]
+            found.value_bytes.remove(value_bytes)
+            self._update(key, found)
+            if not found.value_bytes:
+                del self._keys[key]
+        if spent is not None:
+            self.spent.subtract(spent)
+
+    def prefixes_changed(self) -> None:
+        """Add up the reserved room again."""
+        self.reserved.clear()
+        for key, found in self._keys.items():
+            self._count(key, found.reserved)
+
+    def keys_deleted(self) -> None:
+        """Measure the writes again, because one that would have replaced a key may now create it."""
+        for key, found in self._keys.items():
+            self._update(key, found)
+
+    def _update(self, key: bytes, found: _Key) -> None:
+        needed = growth_of_key(self._store.index, key, max(found.value_bytes)) if found.value_bytes else NOTHING
+        if needed.size_bytes < 0:
+            needed = NOTHING
+        if needed != found.reserved:
+            self._count(key, needed.minus(found.reserved))
+            found.reserved = needed
+
+    def _count(self, key: bytes, change: Size) -> None:
+        for prefix in self._prefixes_of(key):
+            self.reserved[prefix] = change.plus(self.reserved.get(prefix, NOTHING))
+
+
+@dataclass(eq=False, slots=True)
+class Reservation:
+    """Waits for a proposal in place of ``waiter``, and gives up the write's room when it passes the answer on.
+
+    A write whose client has gone is applied all the same, so it keeps its room until then.
+    """
+
+    in_flight: InFlight
+    puts: Puts
+    spent: KeySet | None
+    waiter: WriteWaiter
+    client: Client
+
+    def reply(self, message: bytes, /) -> None:
+        """The write was applied."""
+        self.in_flight.remove(self.puts, self.spent)
+        self.waiter.reply(message)
+
+    def reply_parts(self, parts: list[bytes]) -> None:
+        """The write was applied, and has a large response."""
+        self.in_flight.remove(self.puts, self.spent)
+        self.waiter.reply_parts(parts)
+
+    def fail(self, error: BaseException) -> None:
+        """The write was rejected, or its outcome is unknown."""
+        self.in_flight.remove(self.puts, self.spent)
+        self.waiter.fail(error)

@@ -1,0 +1,79 @@
+"""Which members can keep quotas, and which of them enforce them."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Final
+
+from twisted.internet.defer import CancelledError, Deferred
+
+from twistedkv.errors import Code, RPCError
+from twistedkv.protocols.peer.identity import VERSION_PATH
+from twistedkv.server.bootstrap.founding import parse_versions
+from twistedkv.server.parts import Cluster
+from twistedkv.state.cluster.levels import FIRST_LEVEL, QUOTAS
+from twistedkv.state.cluster.members import MemberInfo
+from twistedkv.waiting.deferreds import all_of
+
+ASK_TIMEOUT_S: Final = 2.0  # below the default timeout of clients, so that they learn which member is down
+
+
+@dataclass(frozen=True)
+class OtherMembers:
+    """The members of the cluster, except this one."""
+
+    cluster: Cluster
+
+    async def check_support(self) -> None:
+        """Check that no member would stop if the cluster's feature level were raised to ``QUOTAS``.
+
+        Members of etcd ignore the level. As for any level, the cluster does not wait for a replica that is down.
+
+        Raises:
+            RPCError: a member runs an earlier release of twistedkv, or does not say what it runs.
+        """
+        levels: dict[int, int] = {}
+
+        async def ask(member_id: int) -> None:
+            try:
+                reply = await self.cluster.peers.ask(member_id, "GET", VERSION_PATH, timeout_s=ASK_TIMEOUT_S)
+                levels[member_id] = parse_versions(reply.body).feature_level
+            except CancelledError:
+                raise
+            except Exception:  # any network error, or an invalid answer
+                return
+
+        await all_of([Deferred.fromCoroutine(ask(each.id)) for each in self._listed()])
+        members = self._listed()  # again, because one may have been added meanwhile
+        older = [each for each in members if FIRST_LEVEL < levels.get(each.id, QUOTAS) < QUOTAS]
+        silent = [each for each in members if each.id not in levels and not each.is_replica]
+        if older:
+            raise _refusal(f"quotas need a later release of twistedkv on {_named(older)}; upgrade all members first")
+        if silent:
+            raise _refusal(
+                f"no answer from {_named(silent)}; all members must be running when the first quota is set, because "
+                "one of an earlier release could not return afterwards"
+            )
+
+    def notes(self) -> list[str]:
+        """Sentences on the members that enforce no quotas, as far as they have ever been connected to this one."""
+        known = self.cluster.release.others.known()
+        etcds = [each for each in self._listed() if each.id in known and not known[each.id].is_ours]
+        if not etcds:
+            return []
+        return [
+            f"etcd enforces no quotas, so clients of {_named(etcds)} are not limited; their keys still count.",
+            "A member that gets a snapshot from etcd misses the changes of quotas that it covers; repeat them then.",
+        ]
+
+    def _listed(self) -> list[MemberInfo]:
+        return [each for each in self.cluster.membership.listed() if each.id != self.cluster.member_id]
+
+
+def _named(members: list[MemberInfo]) -> str:
+    names = ", ".join(each.name or f"{each.id:x}" for each in members)
+    return f"members {names}" if len(members) > 1 else f"member {names}"
+
+
+def _refusal(reason: str) -> RPCError:
+    return RPCError(Code.FAILED_PRECONDITION, f"twistedkv: {reason}")

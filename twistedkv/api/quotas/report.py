@@ -1,0 +1,68 @@
+"""Puts quotas and their use side by side."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Final
+
+from twistedkv.api.quotas.members import OtherMembers
+from twistedkv.api.quotas.prefixes import PrefixLimits
+from twistedkv.api.quotas.users import UserLimits
+from twistedkv.pb.keys import prefix_range
+from twistedkv.pb.quotas_pb2 import ListQuotasResponse, Quota, QuotaUse
+from twistedkv.slices import Steps
+from twistedkv.state.apply import Applier
+from twistedkv.state.auth.caller import Caller
+
+_QUOTAS_PER_SLICE: Final = 20
+
+
+@dataclass(frozen=True, kw_only=True)
+class Report:
+    """The quotas and their use, as this member knows them."""
+
+    applier: Applier
+    members: OtherMembers
+    prefixes: PrefixLimits
+    users: UserLimits
+
+    def visible_to(self, caller: Caller) -> Steps[ListQuotasResponse]:
+        """What ``caller`` may know at the first step, without a header.
+
+        Raises:
+            KVError: the caller is no longer valid.
+        """
+        quotas, users = self.applier.quotas.all(), self.users.names()
+        if not self.applier.auth.is_admin(caller):
+            quotas = [each for each in quotas if self._is_visible(each, caller)]
+            users = [each for each in users if each == caller.user]
+        response = ListQuotasResponse(notes=self.notes())
+        for number, quota in enumerate(quotas, 1):
+            response.quotas.append(self.with_use(quota))
+            if number % _QUOTAS_PER_SLICE == 0:
+                yield
+        for number, user in enumerate(users, 1):
+            response.users.append(self.users.row(user))
+            if number % _QUOTAS_PER_SLICE == 0:
+                yield
+        return response
+
+    def with_use(self, quota: Quota) -> QuotaUse:
+        """A quota, and what its subject uses."""
+        if quota.HasField("prefix"):
+            return QuotaUse(quota=quota, use=self.prefixes.use_of(quota.prefix))
+        return QuotaUse(quota=quota, use=self.users.use_of(quota.user) if quota.HasField("user") else None)
+
+    def notes(self) -> list[str]:
+        """Sentences on where the limits do not hold."""
+        quotas = self.applier.quotas
+        notes = self.members.notes() if len(quotas) else []
+        if not self.applier.auth.enabled and not all(each.HasField("prefix") for each in quotas.all()):
+            notes.append("The limits of users do not apply while authentication is disabled.")
+        return notes
+
+    def _is_visible(self, quota: Quota, caller: Caller) -> bool:
+        """The use of a prefix is about all its keys, so a permission for some of them is not enough."""
+        if quota.HasField("prefix"):
+            return self.applier.auth.permissions(caller).read.covers(*prefix_range(quota.prefix))
+        return quota.every_user or quota.user == caller.user

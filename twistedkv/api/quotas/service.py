@@ -1,0 +1,128 @@
+"""The service Quotas, which etcd does not have."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from random import Random
+from typing import Final
+
+from twistedkv.api.quotas.members import OtherMembers
+from twistedkv.api.quotas.report import Report
+from twistedkv.api.services.replies import ResponseHeaders, replying
+from twistedkv.errors import Code, RPCError, UserNotFoundError
+from twistedkv.pb.methods import LIST_QUOTAS, SET_QUOTA
+from twistedkv.pb.quotas_pb2 import ListQuotasRequest, Quota, SetQuotaRequest, SetQuotaResponse
+from twistedkv.protocols.rpc import Call, ServerMethod
+from twistedkv.server.core.proposals import Proposer
+from twistedkv.server.core.reads import ReadIndexQueue
+from twistedkv.server.tasks.clusterversion import propose_level
+from twistedkv.state.apply import Applier
+from twistedkv.state.auth.caller import Caller, header_of
+from twistedkv.state.auth.store import ROOT
+from twistedkv.state.cluster.levels import QUOTAS
+from twistedkv.state.cluster.quotas import LIMITS, PREFIX_LIMITS, USER_LIMITS, limits_of, quota_entry
+from twistedkv.turns import Slicer
+
+MAX_QUOTAS = 1_000  # of prefixes and users together
+MAX_SUBJECT_BYTES: Final = 512  # of a prefix or a user's name, which is part of a record's key
+
+
+@dataclass(kw_only=True, eq=False)
+class QuotaService:
+    """Set and List."""
+
+    applier: Applier
+    has_leader: Callable[[], bool]
+    headers: ResponseHeaders
+    members: OtherMembers
+    proposer: Proposer
+    random: Random
+    reads: ReadIndexQueue
+    report: Report
+    slicer: Slicer
+
+    def __post_init__(self) -> None:
+        self._adding = 0  # new quotas in flight; without this count, calls that arrive together would all find room
+
+    def methods(self) -> list[ServerMethod]:
+        """The methods of this service, for the method table."""
+        return [ServerMethod(SET_QUOTA, replying(self._set)), ServerMethod(LIST_QUOTAS, replying(self._list))]
+
+    async def _set(self, call: Call) -> bytes:
+        change = SetQuotaRequest.FromString(call.message)
+        change.DiscardUnknownFields()  # a limit of a later release would be stored, but not enforced
+        check_change(change)
+        await self.reads.until_readable()
+        quota, quotas = change.quota, self.applier.quotas
+        if quotas.find(quota) is not None:
+            await self._propose(change, call.caller)
+        elif limits_of(quota):
+            await self._add(change, call.caller)
+        elif not change.lifted:
+            raise _invalid("a new quota needs a limit")
+        elif self.applier.feature_level >= QUOTAS:  # another member may have missed the quota's removal
+            await self._propose(change, call.caller)
+        notes = self.report.notes()
+        if limits_of(quota) and self.applier.auth.has_role(quota.user, ROOT):
+            notes.append("The limits do not apply while this user has the root role.")
+        changed = self.report.with_use(quotas.find(quota) or _subject_of(quota))
+        return self.headers.now() + SetQuotaResponse(changed=changed, notes=notes).SerializeToString()
+
+    async def _add(self, change: SetQuotaRequest, caller: Caller) -> None:
+        if change.quota.HasField("user") and not self.applier.auth.has_user(change.quota.user):
+            raise UserNotFoundError
+        if len(self.applier.quotas) + self._adding >= MAX_QUOTAS:
+            raise RPCError(Code.FAILED_PRECONDITION, f"twistedkv: a cluster can have at most {MAX_QUOTAS:,} quotas")
+        self._adding += 1
+        try:
+            await self._propose(change, caller)
+        finally:
+            self._adding -= 1
+
+    async def _propose(self, change: SetQuotaRequest, caller: Caller) -> None:
+        if self.applier.feature_level < QUOTAS:
+            await self.members.check_support()
+        # Each time, for members that have joined under a leader of etcd, whose snapshot lacked the level.
+        await propose_level(self.applier, self.proposer, QUOTAS, random=self.random)
+        entry = quota_entry(change)
+        entry.MergeFromString(header_of(caller))  # so it is refused if users or roles change before it
+        await self.proposer.propose_request(entry)
+
+    async def _list(self, call: Call) -> bytes:
+        ListQuotasRequest.FromString(call.message)
+        if self.has_leader():  # without one, this member's own view is all that there is
+            await self.reads.until_readable()
+        response = await self.slicer.run(self.report.visible_to(call.caller), call.client)
+        return self.headers.now() + response.SerializeToString()
+
+
+def check_change(change: SetQuotaRequest) -> None:
+    """Raise an RPCError unless a request has a subject, and only limits that such a subject can have."""
+    quota = change.quota
+    is_prefix = quota.HasField("prefix")
+    if not (is_prefix or quota.user or quota.every_user):
+        raise _invalid("a quota needs a prefix, a user, or every_user")
+    if len(quota.prefix or quota.user.encode()) > MAX_SUBJECT_BYTES:
+        raise _invalid(f"the prefix or user of a quota can have at most {MAX_SUBJECT_BYTES} bytes")
+    if len(change.lifted) > len(LIMITS) or not set(change.lifted) <= set(LIMITS):
+        raise _invalid(f"only these limits can be lifted: {', '.join(LIMITS)}")
+    subject, allowed = ("a prefix", PREFIX_LIMITS) if is_prefix else ("a user", USER_LIMITS)
+    for name, limit in limits_of(quota).items():
+        if name not in allowed:
+            raise _invalid(f"{name} is not a limit of {subject}; those are {', '.join(allowed)}")
+        if limit < 0:
+            raise _invalid(f"the limit {name} must not be negative")
+        if name in change.lifted:
+            raise _invalid(f"the limit {name} cannot be both set and lifted")
+
+
+def _subject_of(quota: Quota) -> Quota:
+    """A quota of the same subject without limits."""
+    if quota.HasField("prefix"):
+        return Quota(prefix=quota.prefix)
+    return Quota(user=quota.user) if quota.HasField("user") else Quota(every_user=True)
+
+
+def _invalid(reason: str) -> RPCError:
+    return RPCError(Code.INVALID_ARGUMENT, f"twistedkv: {reason}")

@@ -1,0 +1,261 @@
+"""What each user uses, and the checks of the users' limits.
+
+A request counts as one write or one read, whatever its size. Methods that are not listed here are never refused: those
+that keep or release something, logins, and those with which clients find a healthy member. The v2 API has users of its
+own, so it is neither counted nor limited.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Final
+
+from twistedkv.api.quotas.accounts import Account, Limit, WatchCount, limits_from
+from twistedkv.pb import methods
+from twistedkv.pb.quotas_pb2 import Quota, Use, UserUse
+from twistedkv.pb.rpc_pb2 import DeleteRangeRequest, LeaseGrantRequest, TxnRequest
+from twistedkv.protocols.rpc import Call, Check, Cost, Handler, ServerMethod
+from twistedkv.state.apply import Applier
+from twistedkv.state.auth.store import ROOT
+from twistedkv.storage.mvcc.chunks import LEASE, WIDTH
+
+_WRITES: Final = frozenset(
+    each.path
+    for each in (
+        methods.PUT,
+        methods.DELETE_RANGE,
+        methods.LEASE_GRANT,
+        methods.LOCK,
+        methods.CAMPAIGN,
+        methods.PROCLAIM,
+    )
+)
+_READS: Final = frozenset(
+    each.path
+    for each in (
+        methods.RANGE,
+        methods.RANGE_STREAM,
+        methods.LEASE_TIME_TO_LIVE,
+        methods.LEASE_LEASES,
+        methods.TIMES,
+        methods.AUTHORS,
+        methods.LEADER,
+        methods.OBSERVE,
+    )
+)
+_MAX_EXAMINED: Final = 1_000  # operations of a transaction; one that has more counts as a write
+_FREE: Final = Cost.NOTHING
+_WRITE: Final = Cost.WRITE
+
+
+@dataclass(kw_only=True, eq=False)
+class UserLimits:
+    """Counts and limits the requests of users, from :meth:`start` to :meth:`stop`."""
+
+    applier: Applier
+    monotonic_s: Callable[[], float]
+
+    def __post_init__(self) -> None:
+        self._accounts: dict[str, Account] = {}  # only of users who exist, which limits their number
+        self._current: dict[str, Account] = {}  # those whose limits were set since quotas or users last changed
+        # Certificates can have names that are not users. Those may only grant leases, and share the default limits.
+        self._strangers = Account("", self.monotonic_s)
+        self._deleted = Use()  # the refusals and warnings of users who no longer exist
+
+    def start(self) -> None:
+        """Start following the quotas and the users."""
+        self.applier.quotas.on_changed.append(self._current.clear)
+        self.applier.auth.on_changed.append(self._users_changed)
+
+    def stop(self) -> None:
+        """Stop following the quotas and the users. May be called twice."""
+        if self._users_changed in self.applier.auth.on_changed:
+            self.applier.auth.on_changed.remove(self._users_changed)
+            self.applier.quotas.on_changed.remove(self._current.clear)
+
+    def checks(self) -> list[Check]:
+        """The checks that are needed now; they run after the caller was identified.
+
+        The interceptor asks again after each change of quotas, users or roles.
+        """
+        return [self._check_rate, self._check_leases] if self.applier.auth.enabled else []
+
+    def count_watches(self) -> WatchCount:
+        """A new count, for a stream of watches or a long poll."""
+        return WatchCount(self._account_of_watcher)
+
+    def use_of(self, user: str) -> Use:
+        """What one user uses."""
+        leases = self.applier.lessor.owned.get(user, 0)
+        account = self._accounts.get(user)
+        return Use(leases=leases) if account is None else account.use(leases)
+
+    def totals(self) -> Use:
+        """The requests that were refused and warned, also those of users who no longer exist."""
+        counted: tuple[Account | Use, ...] = (*self._accounts.values(), self._strangers, self._deleted)
+        return Use(refused=sum(each.refused for each in counted), warned=sum(each.warned for each in counted))
+
+    def names(self) -> list[str]:
+        """All users who have used this member, or have leases or a quota, sorted."""
+        others = [*self.applier.lessor.owned, *(each.user for each in self.applier.quotas.all())]
+        return sorted(self._accounts.keys() | filter(self.applier.auth.find, others))
+
+    def row(self, user: str) -> UserUse:
+        """What a user uses, and the limits that apply to it. ``warn`` is set if none of them refuses anything."""
+        limits = self._limits_of(user)
+        quota = Quota(user=user)
+        for name, limit in limits.items():
+            setattr(quota, name, limit.allowed)
+        if limits and all(each.only_warns for each in limits.values()):
+            quota.warn = True
+        return UserUse(limits=quota, use=self.use_of(user))
+
+    # --- accounts ----------------------------------------------------------------------------------
+
+    def _users_changed(self) -> None:
+        self._current.clear()
+        for user in [each for each in self._accounts if self.applier.auth.find(each) is None]:
+            account = self._accounts.pop(user)
+            self._deleted.refused += account.refused
+            self._deleted.warned += account.warned
+
+    def _account_of(self, user: str) -> Account:
+        account = self._current.get(user)
+        if account is None:
+            if self.applier.auth.find(user) is None:
+                account = self._strangers
+            else:
+                account = self._accounts.get(user) or Account(user, self.monotonic_s)
+                self._current[user] = self._accounts[user] = account
+            account.set_limits(self._limits_of(account.user))
+        return account
+
+    def _account_of_watcher(self, user: str) -> Account | None:
+        return self._account_of(user) if user and self.applier.auth.enabled else None
+
+    def _limits_of(self, user: str) -> dict[str, Limit]:
+        if self.applier.auth.has_role(user, ROOT):
+            return {}
+        found = map(self.applier.quotas.find, (Quota(every_user=True), Quota(user=user)))
+        return limits_from([each for each in found if each is not None])
+
+    # --- checks ------------------------------------------------------------------------------------
+
+    def _check_rate(self, method: ServerMethod, handler: Handler) -> Handler:
+        if method.path == methods.TXN.path:
+            return self._check_txn(handler)
+        is_write, is_delete = method.path in _WRITES, method.path == methods.DELETE_RANGE.path
+        if not is_write and method.path not in _READS:
+            return handler
+        current, now_s = self._current, self.monotonic_s
+
+        def checked(call: Call) -> None:
+            cost = call.cost
+            if cost is not _FREE:
+                account = current.get(call.caller.user) or self._account_of(call.caller.user)
+                rate = account.writes if is_write or cost is _WRITE else account.reads
+                if not rate.take(now_s()) and not (is_delete and self._unlocks(call.message)):
+                    account.exceed(rate)
+            handler(call)
+
+        return checked
+
+    def _check_txn(self, handler: Handler) -> Handler:
+        """A transaction is a write if any of its branches has one, because it then goes through the log."""
+
+        def checked(call: Call) -> None:
+            if call.cost is _FREE:
+                handler(call)
+                return
+            account = self._account_of(call.caller.user)
+            if account.writes.limit is None and account.reads.limit is None:
+                handler(call)  # which finds out what it is, so that it is not decoded twice
+                (account.reads if call.readonly_txn else account.writes).take(self.monotonic_s())
+                return
+            txn = TxnRequest.FromString(call.message)
+            rate = account.reads if _only_reads(txn) else account.writes
+            if not rate.take(self.monotonic_s()) and not self._resigns(txn):
+                account.exceed(rate)
+            handler(call)
+
+        return checked
+
+    def _unlocks(self, message: bytes) -> bool:
+        """etcd's clients release a lock by deleting its key, and do not try again. A refusal would leave it held."""
+        return self._is_of_leased_key(DeleteRangeRequest.FromString(message))
+
+    def _resigns(self, txn: TxnRequest) -> bool:
+        """They end a leadership in the same way, but in a transaction."""
+        is_plain = len(txn.compare) <= 1 and len(txn.success) == 1 and not txn.failure
+        return is_plain and self._is_of_leased_key(txn.success[0].request_delete_range)
+
+    def _is_of_leased_key(self, delete: DeleteRangeRequest) -> bool:
+        _, at, chunk = self.applier.store.index.find(delete.key)
+        return not delete.range_end and chunk is not None and chunk.numbers[at * WIDTH + LEASE] != 0
+
+    def _check_leases(self, method: ServerMethod, handler: Handler) -> Handler:
+        if method.path != methods.LEASE_GRANT.path:
+            return handler
+
+        def checked(call: Call) -> None:
+            account, lessor = self._account_of(call.caller.user), self.applier.lessor
+            # A client that repeats a grant must learn that its lease exists, also if that was the last one allowed.
+            if "leases" not in account.limits or LeaseGrantRequest.FromString(call.message).ID in lessor:
+                handler(call)
+                return
+            account.check_lease(lessor.owned.get(call.caller.user, 0))
+            grant = _Grant(call, account)
+            try:
+                handler(grant)
+            except Exception:
+                grant.release()
+                raise
+
+        return checked
+
+
+class _Grant(Call):
+    """Stands for a call of LeaseGrant, and counts as a lease until its entry is applied or has failed.
+
+    The call itself ends when its client cancels it, but the lease is still granted.
+    """
+
+    __slots__ = ("_account", "_call")
+
+    def __init__(self, call: Call, account: Account) -> None:
+        super().__init__(call.method, call.head, call.peer, call.message)
+        self.caller = call.caller
+        self._call = call
+        self._account = account
+        account.grants += 1
+
+    def reply(self, message: bytes) -> None:
+        self.release()
+        self._call.reply(message)
+
+    def fail(self, error: BaseException) -> None:
+        self.release()
+        self._call.fail(error)
+
+    def release(self) -> None:
+        """Stop counting it."""
+        if not self.done:
+            self.done = True
+            self._account.grants -= 1
+
+
+def _only_reads(txn: TxnRequest) -> bool:
+    """Whether a transaction has only ranges, at any depth. Its size has not been checked yet."""
+    unexamined, spare = [txn], _MAX_EXAMINED
+    while unexamined:
+        txn = unexamined.pop()
+        spare -= len(txn.success) + len(txn.failure)
+        if spare < 0:
+            return False
+        for operation in txn.success[:] + txn.failure[:]:
+            if operation.HasField("request_txn"):
+                unexamined.append(operation.request_txn)
+            elif not operation.HasField("request_range"):
+                return False
+    return True

@@ -1,0 +1,129 @@
+"""Finds and prints the pages and sections of the manual, for ``tkv help PAGE [WORD]...``."""
+
+from __future__ import annotations
+
+import posixpath
+import re
+import shutil
+import sys
+from collections.abc import Sequence
+from functools import cache, partial
+from pathlib import Path
+from typing import Final, NamedTuple
+
+import click
+
+from twistedkv.cli.terminal import is_rich
+
+_INSTALLED: Final = Path(__file__).with_name("docs")
+_IN_CHECKOUT: Final = Path(__file__).resolve().parents[3] / "docs"
+
+_FENCE: Final = r"^```.*?^```$"  # is matched first, so that nothing in a block of code counts
+_HEADING: Final = re.compile(rf"{_FENCE}|^(#+) ([^\n]+)$", re.DOTALL | re.MULTILINE)
+_MARKUP: Final = re.compile(
+    rf"(?P<code>{_FENCE}|`[^`\n]+`)|<!--.*?-->|(?P<image>!)?\[(?P<text>[^][]+)\]\((?P<target>[^)\s]+)\)",
+    re.DOTALL | re.MULTILINE,
+)
+
+
+class Section(NamedTuple):
+    """A heading, and its text with all subsections."""
+
+    page: str
+    title: str
+    text: str
+
+
+@cache
+def pages() -> dict[str, Path]:
+    """The file of each page by its name, such as ``backup`` or ``reference/python``."""
+    directory = _INSTALLED if _INSTALLED.is_dir() else _IN_CHECKOUT
+    found = {path.relative_to(directory).with_suffix("").as_posix(): path for path in directory.rglob("*.md")}
+    return dict(sorted(found.items()))
+
+
+def page_name(typed: str) -> str | None:
+    """The page that ``typed`` names, also in other case or as its file in a checkout.
+
+    ``python`` also means ``reference/python``.
+    """
+    name = typed.lower().removeprefix("docs/").removesuffix(".md")
+    return next((each for each in (name, f"reference/{name}") if each in pages()), None)
+
+
+def sections(name: str) -> list[Section]:
+    """All sections of a page. The first one is the whole page."""
+    text = pages()[name].read_text(encoding="utf-8")
+    headings = [each for each in _HEADING.finditer(text) if each[1]]
+    found = []
+    for number, heading in enumerate(headings, start=1):
+        ends = (later.start() for later in headings[number:] if len(later[1]) <= len(heading[1]))
+        found.append(Section(name, heading[2], text[heading.start() : next(ends, len(text))]))
+    return found
+
+
+def find_sections(name: str, words: Sequence[str]) -> list[Section]:
+    """The sections whose titles have all ``words`` or their beginnings, shortest title first.
+
+    An anchor selects only its own section. Without words, this is the whole page.
+
+    Raises:
+        click.UsageError: there is none.
+    """
+    whole, *parts = sections(name)
+    wanted = _words(" ".join(words))
+    if not wanted:
+        return [whole]
+
+    def has_words(section: Section) -> bool:
+        title = _words(section.title)
+        return all(any(each.startswith(word) for each in title) for word in wanted)
+
+    matching = [each for each in parts if [_anchor(each.title)] == list(words)] or list(filter(has_words, parts))
+    if not matching:
+        titles = "; ".join(each.title for each in parts)
+        raise click.UsageError(f"The page {name!r} has no section {' '.join(words)!r}. It has these: {titles}.")
+    return sorted(matching, key=lambda each: len(each.title))
+
+
+def print_section(section: Section) -> None:
+    """Print it as Markdown; on a terminal, formatted, and in a pager if it is long."""
+    text = _MARKUP.sub(partial(_for_terminal, section.page), section.text).rstrip()
+    encoding = sys.stdout.encoding or "utf-8"
+    text = text.encode(encoding, "replace").decode(encoding)  # a terminal in Latin-1 has no ellipsis, for example
+    if not is_rich():
+        click.echo(text)
+        return
+    from twistedkv.cli.manual.formatting import formatted
+
+    print_or_page(formatted(text))
+
+
+def print_or_page(lines: str) -> None:
+    """Print these lines, or show them in a pager if they do not fit the terminal."""
+    if is_rich() and sys.stdin.isatty() and lines.count("\n") >= shutil.get_terminal_size().lines:
+        click.echo_via_pager(lines)
+    else:
+        click.echo(lines, nl=False)
+
+
+def _words(text: str) -> set[str]:
+    return set(re.findall(r"\w+", text.lower().replace("'", "")))
+
+
+def _anchor(title: str) -> str:
+    return re.sub(r"[^\w\- ]", "", title.lower()).replace(" ", "-")
+
+
+def _for_terminal(page: str, found: re.Match[str]) -> str:
+    """Drop comments, describe pictures, and turn a link to another page into the command that shows it."""
+    text, target = found["text"], found["target"]
+    if text is None:
+        return found["code"] or ""
+    if found["image"]:
+        return f"(Picture: {text})"
+    if "://" in target:
+        return found[0]
+    path, _, anchor = target.partition("#")
+    name = posixpath.normpath(posixpath.join(posixpath.dirname(page), path)).removesuffix(".md")
+    return f"{text} (`{f'tkv help {name} {anchor}'.strip()}`)" if name in pages() else text

@@ -1,0 +1,335 @@
+"""``quota``: the limits of prefixes and users."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+import click
+from click.shell_completion import CompletionItem
+
+from twistedkv.admin.quotas import Kind, Meter, Subject, merge, quoted_name, read_quotas, set_quota
+from twistedkv.cli.command import Group, settings
+from twistedkv.cli.completion import complete_key, quietly
+from twistedkv.cli.failures import CommandError, Status
+from twistedkv.cli.output import show
+from twistedkv.cli.quotas.amounts import NONE, parse_count, parse_rate, parse_size
+from twistedkv.cli.quotas.views import show_notes, show_report, subject_value
+from twistedkv.cli.session import run_connected
+from twistedkv.cli.terminal import key_count
+from twistedkv.client import methods
+from twistedkv.errors import KVError, UserEmptyError, UserNotFoundError
+from twistedkv.pb import rpc_pb2 as pb
+from twistedkv.pb.keys import prefix_range
+from twistedkv.pb.quotas_pb2 import ListQuotasResponse, Quota, SetQuotaRequest, SetQuotaResponse
+from twistedkv.state.cluster.quotas import LIMITS, PREFIX_LIMITS, USER_LIMITS
+
+if TYPE_CHECKING:  # slow to import
+    from twistedkv.client.transport.channel import Channel
+
+_LOGIN: Final = "to log in, put --user before `quota`, as in `tkv --user root quota set --user shop --writes 500`"
+
+
+class _Limit(NamedTuple):
+    """The option of a limit, and the words after its amount in a sentence."""
+
+    option: str
+    metavar: str
+    parse: Callable[[str], int | None]
+    one: str
+    several: str
+    help: str
+
+
+_LIMITS: Final = {
+    "size_bytes": _Limit("--bytes", "SIZE", parse_size, "", "", "Size of the prefix's keys and values."),
+    "keys": _Limit("--keys", "COUNT", parse_count, "key", "keys", "Keys of the prefix."),
+    "writes": _Limit("--writes", "RATE", parse_rate, "write/s", "writes/s", "Writes per second, at each member."),
+    "reads": _Limit("--reads", "RATE", parse_rate, "read/s", "reads/s", "Reads per second, at each member."),
+    "watches": _Limit("--watches", "COUNT", parse_count, "watch", "watches", "Open watches, at each member."),
+    "leases": _Limit("--leases", "COUNT", parse_count, "lease", "leases", "Leases, in the whole cluster."),
+}
+
+_Decorator = Callable[[Callable[..., None]], Callable[..., None]]
+_Completer = Callable[[click.Context, click.Parameter, str], list[CompletionItem]]
+
+
+def _complete_user(context: click.Context, parameter: click.Parameter, incomplete: str) -> list[CompletionItem]:
+    async def names(channel: Channel) -> list[bytes]:
+        return [each.encode() for each in (await channel.unary(methods.USER_LIST, pb.AuthUserListRequest())).users]
+
+    return _starting_with(incomplete, quietly(context, names))
+
+
+def _complete_quota(kind: Kind) -> _Completer:
+    """Let the shell complete the prefixes or the users that have a quota."""
+
+    async def names(channel: Channel) -> list[bytes]:
+        report = await read_quotas(channel, ask_others=False)
+        return [each.name for each in report.subjects if each.kind is kind and each.has_quota]
+
+    return lambda context, parameter, incomplete: _starting_with(incomplete, quietly(context, names))
+
+
+def _starting_with(incomplete: str, names: Sequence[bytes]) -> list[CompletionItem]:
+    return [CompletionItem(name) for name in map(os.fsdecode, names) if name.startswith(incomplete)]
+
+
+def _subject_options(complete_prefix: _Completer, complete_user: _Completer) -> _Decorator:
+    """Pass a command ``arguments``, ``users`` and ``every_user``, for :func:`_subject_of`."""
+    prefix = click.argument("arguments", nargs=-1, metavar="[PREFIX]", shell_complete=complete_prefix)
+    user = click.option(
+        "--user",
+        "users",
+        multiple=True,  # so that a second one, which is meant for the login, does not replace the first
+        metavar="NAME",
+        shell_complete=complete_user,
+        help="User whose quota this is. To log in, put --user before `quota`.",
+    )
+    default = click.option("--every-user", is_flag=True, help="The default, for the limits that a user's quota lacks.")
+    # The commands for keys need --prefix, so people type it here, too.
+    habit = click.option("--prefix", is_flag=True, hidden=True, expose_value=False)
+    return lambda command: prefix(user(default(habit(command))))
+
+
+def _limit_options(command: Callable[..., None]) -> Callable[..., None]:
+    for name, limit in reversed(_LIMITS.items()):
+        command = click.option(limit.option, name, metavar=limit.metavar, help=limit.help)(command)
+    return command
+
+
+@click.group(cls=Group)
+def quota() -> None:
+    """Limit the size of prefixes and the requests of users.
+
+    \b
+    Examples:
+      tkv quota set tenants/a/ --bytes 100MB --keys 10000
+      tkv quota set --user shop --writes 500 --reads 5000
+      tkv quota list
+    """
+
+
+@quota.command("set")
+@_subject_options(complete_key, _complete_user)
+@_limit_options
+@click.option("--warn/--enforce", default=None, help="Only count and log what exceeds a limit, or refuse it again.")
+def set_(arguments: Sequence[str], users: Sequence[str], every_user: bool, warn: bool | None, **amounts: Any) -> None:
+    """Set limits of a prefix, of a user, or of every user.
+
+    A prefix can have --bytes and --keys, and users can have the other limits. Limits that you do not name stay as they
+    are. An amount such as 100MB, 1.5GiB, 10k or 10,000 sets a limit, 0 allows nothing, and "none" lifts the limit.
+
+    PREFIX is taken literally, as in `get --prefix`. Users with the role root are exempt from the limits of users, but
+    not from those of prefixes. --bytes counts the current keys and values, without their history.
+
+    A user may make one second's requests at once. Keepalives, lease revocations, logins, unlocking, resigning, and
+    deleting a single key that has a lease are never refused. Deleting a user removes its quota.
+
+    \b
+    Examples:
+      tkv quota set tenants/a/ --bytes 100MB --keys 10000
+      tkv quota set tenants/a/ --keys none
+      tkv quota set --every-user --watches 1000 --warn
+      tkv --user root quota set --user shop --writes 500
+    """
+    subject = _subject_of(arguments, users, every_user)
+    if subject.HasField("prefix") and not subject.prefix:  # a variable in the user's script is not set
+        raise _usage_error("the prefix is empty", "the members' option --quota-backend-bytes limits all keys together")
+    request = _change_of(subject, amounts, warn)
+
+    async def change(channel: Channel) -> tuple[Subject | None, list[str]]:
+        response = await set_quota(channel, request)
+        changed = _changed(response)
+        if changed is None:
+            return None, []
+        notes = [*response.notes, *_limit_notes(changed)]
+        if changed.kind is Kind.PREFIX:
+            notes += await _prefix_notes(channel, changed)
+        return changed, notes
+
+    with _explained(subject):
+        changed, notes = run_connected(change)
+    if changed is None:
+        _show_removal(subject, notes)
+    else:
+        show(None, [_sentence(changed)], {"quota": subject_value(changed), "notes": notes})
+        show_notes(notes)
+
+
+@quota.command(example="quota remove tenants/a/")
+@_subject_options(_complete_quota(Kind.PREFIX), _complete_quota(Kind.USER))
+def remove(arguments: Sequence[str], users: Sequence[str], every_user: bool) -> None:
+    """Remove the quota of a prefix, of a user, or of every user. No key is deleted."""
+    subject = _subject_of(arguments, users, every_user)
+    kind, name = Kind(subject.WhichOneof("subject")), subject.prefix or subject.user.encode()
+
+    async def change(channel: Channel) -> list[str]:
+        report = await read_quotas(channel)
+        # Also without a quota in the list, which shows only a part to those who may not remove any.
+        await set_quota(channel, SetQuotaRequest(quota=subject, lifted=LIMITS))
+        if not any(each.has_quota and (each.kind, each.name) == (kind, name) for each in report.subjects):
+            hint = _LOGIN if ":" in subject.user else "`tkv quota list` shows all quotas"
+            raise CommandError(f"there is no quota for {_text_of(subject, may_be_login=True)}", hint=hint)
+        has_default = any(each.kind is Kind.EVERY_USER for each in report.subjects)
+        return ["The limits for every user still apply."] if has_default and kind is Kind.USER else []
+
+    with _explained(subject):
+        _show_removal(subject, run_connected(change))
+
+
+@quota.command("list", example="quota list")
+def list_quotas() -> None:
+    """Show each limit, and how much of it is used.
+
+    Each member counts requests and watches by itself, so the list shows the member where they are highest. Without the
+    role root, you see your own limits, and those of the prefixes in which you may read.
+
+    The refusals in a quota's first row are those of all its limits, since the members started.
+    """
+    show_report(run_connected(read_quotas))
+
+
+def _subject_of(arguments: Sequence[str], users: Sequence[str], every_user: bool) -> Quota:
+    """A quota without limits for the one subject that the command line names."""
+    named = len(arguments) + len(users) + every_user
+    if named != 1:
+        text = f"name {'only ' if named else ''}one of these: a prefix, --user NAME or --every-user"
+        if users or (not named and "user" in settings().given):
+            raise _usage_error(text, f"--user after `set` or `remove` names the user with the quota; {_LOGIN}")
+        raise _usage_error(text, "write an amount without a space, as in 100MB" if len(arguments) > 1 else "")
+    if arguments:
+        return Quota(prefix=os.fsencode(arguments[0]))
+    if every_user:
+        return Quota(every_user=True)
+    if not users[0]:
+        raise _usage_error("--user is empty", "--every-user sets the default for all users")
+    try:
+        return Quota(user=users[0])
+    except ValueError:
+        raise _usage_error("the name of --user is not valid UTF-8") from None
+
+
+def _change_of(subject: Quota, amounts: Mapping[str, str | None], warn: bool | None) -> SetQuotaRequest:
+    is_prefix = subject.HasField("prefix")
+    allowed = PREFIX_LIMITS if is_prefix else USER_LIMITS
+    options = _options_of(subject)
+    request = SetQuotaRequest(quota=subject)
+    for name, text in amounts.items():
+        if text is None:
+            continue
+        option = _LIMITS[name].option
+        if name not in allowed:
+            hint = f"{option} is for {'--user NAME or --every-user' if is_prefix else 'a prefix'}"
+            raise _usage_error(f"{'a prefix' if is_prefix else 'a user'} can have {options}, but not {option}", hint)
+        try:
+            amount = _LIMITS[name].parse(text)
+        except ValueError as error:
+            raise CommandError(f"invalid {option} {text!r}: {error}", Status.BAD_FEATURE) from None
+        if amount is None:
+            request.lifted.append(name)
+        else:
+            setattr(request.quota, name, amount)
+    if warn is not None:
+        request.quota.warn = warn
+    elif all(each is None for each in amounts.values()):
+        raise _usage_error(f"name at least one limit: {options}")
+    return request
+
+
+def _usage_error(text: str, hint: str = "") -> CommandError:
+    return CommandError(text, Status.BAD_ARGUMENTS, hint)
+
+
+@contextmanager
+def _explained(subject: Quota) -> Iterator[None]:
+    """Add hints to refusals. The usual ones about users would mislead, because the command line may name two."""
+    try:
+        yield
+    except UserEmptyError as error:
+        raise CommandError(error.text, hint=f"authentication is enabled; {_LOGIN}") from None
+    except UserNotFoundError:
+        if not subject.user:
+            raise
+        hint = _LOGIN if ":" in subject.user else "`tkv user list` shows the users, and `tkv user add` adds one"
+        raise CommandError(f"{_text_of(subject, may_be_login=True)} does not exist", hint=hint) from None
+    except KVError as error:
+        if "a new quota needs a limit" not in error.text:
+            raise
+        raise CommandError(f"there is no quota for {_text_of(subject)}", hint=f"add {_options_of(subject)}") from None
+
+
+def _options_of(subject: Quota) -> str:
+    """The options of the limits that such a subject can have."""
+    names = PREFIX_LIMITS if subject.HasField("prefix") else USER_LIMITS
+    return _listed([_LIMITS[name].option for name in names], "or")
+
+
+def _text_of(subject: Quota, *, may_be_login: bool = False) -> str:
+    """With ``may_be_login``, what follows a colon is hidden, because it is probably a password."""
+    if subject.HasField("prefix"):
+        return f"the prefix {quoted_name(subject.prefix)}"
+    if subject.every_user:
+        return "every user"
+    name, colon, _ = subject.user.partition(":")
+    return f"the user {quoted_name((f'{name}:***' if colon and may_be_login else subject.user).encode())}"
+
+
+def _changed(response: SetQuotaResponse) -> Subject | None:
+    """None if the subject no longer has a quota."""
+    (subject,) = merge({"": ListQuotasResponse(quotas=[response.changed])}).subjects
+    return subject if subject.limited else None
+
+
+def _show_removal(subject: Quota, notes: Sequence[str]) -> None:
+    show(None, [f"There is now no quota for {_text_of(subject)}."], {"quota": None, "notes": list(notes)})
+    show_notes(notes)
+
+
+def _sentence(subject: Subject) -> str:
+    limits = _listed([_amount(each, each.limit or 0) for each in subject.limited], "and")
+    text = f"{subject.text[0].upper()}{subject.text[1:]} is limited to {limits}."
+    return f"{text} The quota only warns." if subject.warn else text
+
+
+def _amount(meter: Meter, amount: float) -> str:
+    limit = _LIMITS[meter.name]
+    return f"{meter.amount_text(amount)} {limit.one if amount == 1 else limit.several}".rstrip()
+
+
+def _listed(words: Sequence[str], conjunction: str) -> str:
+    return f" {conjunction} ".join(filter(None, (", ".join(words[:-1]), words[-1])))
+
+
+def _limit_notes(subject: Subject) -> Iterator[str]:
+    for each in subject.limited:
+        if each.limit == 0:
+            yield f"A limit of 0 allows nothing; {_LIMITS[each.name].option} {NONE} lifts it."
+        if each.is_over and each.name in PREFIX_LIMITS:
+            outcome = "only logged" if subject.warn else "refused"
+            yield f"The prefix already has {_amount(each, each.used)}, so writes that add to that are {outcome}."
+
+
+async def _prefix_notes(channel: Channel, subject: Subject) -> list[str]:
+    """Say so if the prefix is probably not the one that the user has in mind."""
+
+    async def count(prefix: bytes) -> int:
+        start, end = prefix_range(prefix)
+        return (await channel.unary(methods.RANGE, pb.RangeRequest(key=start, range_end=end, count_only=True))).count
+
+    prefix = subject.name
+    keys = int(next(each.used for each in subject.meters if each.name == "keys"))
+    notes = [] if keys else [f"No key starts with {quoted_name(prefix)} yet."]
+    with suppress(KVError):  # the quota is set, and the exit status must say so
+        if not keys:
+            plain = prefix.rstrip(b"*")
+            for other in filter(None, dict.fromkeys((plain, b"/" + plain, plain.lstrip(b"/")))):
+                if other != prefix and (found := await count(other)):
+                    return [
+                        f"No key starts with {quoted_name(prefix)}, but {quoted_name(other)} has {key_count(found)}."
+                    ]
+        elif not prefix.endswith(b"/") and 0 < (below := await count(prefix + b"/")) < keys:
+            return [f"The prefix also covers {key_count(keys - below)} outside {quoted_name(prefix + b'/')}."]
+    return notes

@@ -1,0 +1,110 @@
+"""Use against limit as tables and as JSON."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Final
+
+import click
+
+from twistedkv.admin.quotas import Kind, Meter, QuotaReport, Subject
+from twistedkv.cli.output import show
+from twistedkv.cli.terminal import printable, styled, table_lines
+
+_BAR_WIDTH: Final = 10
+_TITLES: Final = ("QUOTA", "OF", "USED", "LIMIT", "SHARE", "NOTES")
+_USER_TITLES: Final = ("USER", "WRITES/S", "READS/S", "WATCHES", "LEASES", "REFUSED", "WARNED")
+
+
+def show_report(report: QuotaReport) -> None:
+    """Print a row for each limit, with colours for those that are nearly or fully used."""
+    subjects = [each for each in report.subjects if each.has_quota or each.limited]
+    rows: list[Sequence[str]] = []
+    colours: list[str] = []
+    for subject in subjects:
+        for at, meter in enumerate(subject.limited):
+            rows.append(_row(subject, meter, is_first=at == 0))
+            colours.append("red" if meter.share >= 1 or meter.is_over else "yellow" if meter.is_high else "")
+        if subject.is_exempt:
+            rows.append((_name(subject), "", "", "", "", "exempt, because it has the role root"))
+            colours.append("")
+    titles = _TITLES if any(row[-1] for row in rows) else _TITLES[:-1]
+    rows = [row[: len(titles)] for row in rows]
+    lines = zip(table_lines(titles, rows, numbers=(2, 3)), ["", *colours], strict=True)
+    coloured = [styled(line, fg=colour) if colour else line for line, colour in lines]
+    notes = [*report.notes, *report.gaps]
+    value = {"quotas": [subject_value(each) for each in subjects], "notes": notes}
+    show(None, coloured if rows else ["No quotas."], value, table=(titles, rows))
+    show_notes(notes)
+
+
+def show_notes(notes: Iterable[str]) -> None:
+    """Print sentences on standard error. They may contain the names of members, so they are escaped."""
+    for note in notes:
+        click.echo(f"Note: {printable(note.encode())}", err=True)
+
+
+def subject_value(subject: Subject) -> dict[str, object]:
+    """For the format "json". As in ``ls``, a name is text."""
+    is_default = subject.kind is Kind.EVERY_USER
+    value: dict[str, object] = {
+        subject.kind.value: True if is_default else subject.name.decode("utf-8", "backslashreplace"),
+        "warn": subject.warn,
+        "limits": {each.name: each.limit for each in subject.limited},
+    }
+    if not is_default:
+        value["use"] = {each.name: round(each.used, 1) for each in subject.meters}
+        value |= {"refused": subject.refused, "warned": subject.warned}
+    return value | ({"exempt": True} if subject.is_exempt else {})
+
+
+def busiest_users(report: QuotaReport) -> list[Subject]:
+    """The users, those with the most requests first."""
+
+    def order(user: Subject) -> tuple[float, float]:
+        writes, reads, watches, _ = (each.used for each in user.meters)
+        return -writes - reads, -watches
+
+    return sorted((each for each in report.subjects if each.kind is Kind.USER), key=order)
+
+
+def user_lines(users: Sequence[Subject]) -> Iterator[str]:
+    """A table with a line for each user."""
+    rows = [
+        (printable(each.name), *map(_used_of_limit, each.meters), f"{each.refused:,}", f"{each.warned:,}")
+        for each in users
+    ]
+    lines = table_lines(_USER_TITLES, rows, numbers=range(1, len(_USER_TITLES)))
+    yield next(lines)
+    for user, line in zip(users, lines, strict=True):
+        yield styled(line, fg="yellow") if any(each.is_high for each in user.meters) else line
+
+
+def _used_of_limit(meter: Meter) -> str:
+    used = meter.amount_text(meter.used)
+    return used if meter.limit is None else f"{used} of {meter.amount_text(meter.limit)}"
+
+
+def _name(subject: Subject) -> str:
+    return "every user" if subject.kind is Kind.EVERY_USER else f"{subject.kind.value} {printable(subject.name)}"
+
+
+def _row(subject: Subject, meter: Meter, *, is_first: bool) -> tuple[str, ...]:
+    """The first row of a subject also has the counts of requests, which are for all its limits together."""
+    limit = meter.amount_text(meter.limit or 0)
+    notes = [
+        "only warns" if meter.only_warns else "",
+        "default" if meter.is_default else "",
+        f"at {printable(meter.member.encode())}" if meter.member else "",
+        f"{subject.refused:,} refused" if is_first and subject.refused else "",
+        f"{subject.warned:,} warned of" if is_first and subject.warned else "",
+    ]
+    used, share = ("", "") if subject.kind is Kind.EVERY_USER else (meter.amount_text(meter.used), _bar(meter))
+    return _name(subject), meter.label, used, limit, share, ", ".join(filter(None, notes))
+
+
+def _bar(meter: Meter) -> str:
+    if meter.limit == 0:
+        return "allows none"
+    filled = min(int(meter.share * _BAR_WIDTH), _BAR_WIDTH)
+    return f"{'█' * filled}{'░' * (_BAR_WIDTH - filled)} {meter.percent:>3}%"

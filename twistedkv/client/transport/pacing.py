@@ -1,0 +1,91 @@
+"""Lets calls that were refused for their user's rate try again, no faster than that rate.
+
+A server only says how long the user needs to earn one more request. If all refused calls came back after that time, all
+but one would be refused again. So they wait in a line, and leave it one by one.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from math import inf
+from random import uniform
+from typing import Final
+
+from twisted.internet.defer import Deferred
+from twisted.internet.interfaces import IDelayedCall, IReactorTime
+from twisted.internet.task import deferLater
+
+from twistedkv.errors import RateLimitedError
+
+_JITTER: Final = 1.2  # each interval is up to this much longer, so that processes of one user drift apart
+_SHORTEST_INTERVAL_S: Final = 0.0001
+_LONGEST_BACKOFF_S: Final = 1.0
+_MAX_DOUBLINGS: Final = 20
+
+
+@dataclass(eq=False, slots=True)
+class _Line:
+    """The calls that wait for one limit, oldest first."""
+
+    interval_s: float
+    due_s: float  # of the next call
+    timer: IDelayedCall | None = None
+    turns: dict[Deferred[bool], None] = field(default_factory=dict)
+
+
+class Pacer:
+    """The calls of a channel that wait to be repeated."""
+
+    def __init__(self, clock: IReactorTime) -> None:
+        self._clock = clock
+        self._lines: dict[str, _Line] = {}  # by the reason, which names the limit; none is empty
+
+    async def wait(self, error: RateLimitedError, earlier_refusals: int, until_s: float) -> bool:
+        """Wait for the turn of a refused call. Returns False at ``until_s`` if it has not come by then."""
+        clock, interval_s = self._clock, max(error.retry_after_s, _SHORTEST_INTERVAL_S)
+        if earlier_refusals:  # other processes use the same limit, and no line has them all
+            longest_s = min(interval_s * 2 ** min(earlier_refusals, _MAX_DOUBLINGS), _LONGEST_BACKOFF_S)
+            await deferLater(clock, max(min(uniform(0, longest_s), until_s - clock.seconds()), 0))
+        left_s = until_s - clock.seconds()
+        if left_s <= 0:
+            return False
+        turn: Deferred[bool] = Deferred()
+        timeout = clock.callLater(left_s, turn.callback, False) if left_s < inf else None
+        line = self._lines.get(error.reason)
+        if line is None:
+            line = self._lines[error.reason] = _Line(interval_s, clock.seconds() + _jittered(interval_s))
+            self._schedule(line)
+        line.turns[turn] = None
+        try:
+            return await turn
+        finally:
+            if timeout is not None and timeout.active():
+                timeout.cancel()
+            del line.turns[turn]
+            if not line.turns:
+                del self._lines[error.reason]
+                if line.timer is not None and line.timer.active():
+                    line.timer.cancel()
+
+    def release_all(self) -> None:
+        """Give all calls in the lines their turn now, because the channel was closed."""
+        for turn in [turn for line in self._lines.values() for turn in line.turns]:
+            if not turn.called:  # the caller of an earlier one may have cancelled it
+                turn.callback(True)
+
+    def _schedule(self, line: _Line) -> None:
+        line.timer = self._clock.callLater(max(line.due_s - self._clock.seconds(), 0), self._release, line)
+
+    def _release(self, line: _Line) -> None:
+        """Timers are late by more than a short interval, so several calls may be due. A server saves up one second."""
+        now_s = self._clock.seconds()
+        line.due_s = min(max(line.due_s, now_s - max(1 - line.interval_s, 0)), now_s)
+        while line.turns and line.due_s <= now_s:
+            line.due_s += _jittered(line.interval_s)
+            next(iter(line.turns)).callback(True)
+        if line.turns:
+            self._schedule(line)
+
+
+def _jittered(interval_s: float) -> float:
+    return interval_s * uniform(1, _JITTER)

@@ -1,0 +1,46 @@
+"""What prefixes and users use, against their limits."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from twistedkv.admin.quotas import Subject, read_quotas
+from twistedkv.console.encoding import base64_of
+from twistedkv.console.monitor import TIMEOUT_S
+from twistedkv.console.sessions import Session
+
+
+async def list_quotas(session: Session, parameters: Mapping[str, Any]) -> object:
+    """The ``subjects`` that the user may see, and ``notes``; see :func:`~twistedkv.admin.quotas.read_quotas`.
+
+    ``isOneMember`` says that the other members were not asked, because only this one knows the user.
+    """
+    report = await read_quotas(session.channel, ask_others=not session.is_certified, timeout_s=TIMEOUT_S)
+    return {
+        "subjects": [_describe(each) for each in report.subjects],
+        "notes": [*report.notes, *report.gaps],
+        "isOneMember": session.is_certified,
+    }
+
+
+def _describe(subject: Subject) -> object:
+    return {
+        "kind": subject.kind.value,
+        "name": base64_of(subject.name),
+        "onlyWarns": subject.warn,
+        "isExempt": subject.is_exempt,
+        "refused": subject.refused,
+        "warned": subject.warned,
+        "meters": [
+            {
+                "name": each.name,
+                "used": each.used,
+                "limit": each.limit,
+                "isHigh": each.is_high,
+                "isDefault": each.is_default,
+                "member": each.member,
+            }
+            for each in subject.meters
+        ],
+    }

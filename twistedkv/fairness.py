@@ -1,0 +1,139 @@
+"""Who a client is, whether a member is shared by several, and a queue in which they take turns.
+
+Wherever work waits in a member, it waits in the line of its client. So a client that sends a thousand requests delays
+another client no more than one that sends one. A client that is alone gets the whole member.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Iterator
+from typing import Final, Generic, TypeAlias, TypeVar
+
+T = TypeVar("T")
+
+Client: TypeAlias = str
+"""Whose turn it is: a user, else the name in a certificate, else an address. Each kind has its own prefix."""
+
+MEMBER: Final[Client] = ""  # the member's own work; it takes turns like one more client
+SHARED_FOR_S: Final = 5.0  # how long a member counts as shared after two clients have used it
+NEW_IN_A_ROW: Final = 4  # then a busy client has a turn, so that a stream of new clients starves nobody
+
+
+def client_of(user: str, common_name: str | None, host: str) -> Client:
+    """The client that a user, a certificate and an address stand for; the first two may be empty."""
+    if user:
+        return "user " + user
+    return "certificate " + common_name if common_name else "address " + host
+
+
+class Sender:
+    """The client of a connection, for the turns of its input and output: the user of its last call, if that had one."""
+
+    __slots__ = ("client", "user")
+
+    def __init__(self, client: Client) -> None:
+        self.client = client
+        self.user = ""
+
+    def identify(self, user: str) -> None:
+        """A call on the connection is from ``user``. Does nothing for a connection that no port has accepted."""
+        if user and self.client != MEMBER:
+            self.user, self.client = user, client_of(user, None, "")
+
+
+class Crowd:
+    """Knows whether more than one client has used the member lately.
+
+    Smaller portions of work make the waits shorter, but cost throughput. So they are only used while that helps
+    somebody.
+
+    Attributes:
+        last: the client that was noted last. Callers on the hot path skip :meth:`note` for it.
+        was_shared: false if :attr:`is_shared` is false, and quicker to read.
+    """
+
+    def __init__(self, now_s: Callable[[], float]) -> None:
+        self._now_s = now_s
+        self.last = MEMBER
+        self.was_shared = False
+        self._last_change_s = 0.0
+
+    def note(self, client: Client) -> None:
+        """``client`` has sent something."""
+        if client in (self.last, MEMBER):
+            return
+        if self.last != MEMBER:
+            self._last_change_s = self._now_s()
+            self.was_shared = True
+        self.last = client
+
+    @property
+    def is_shared(self) -> bool:
+        """Whether one client has followed another within the last ``SHARED_FOR_S``."""
+        if self.was_shared:
+            self.was_shared = 0 <= self._now_s() - self._last_change_s < SHARED_FOR_S
+        return self.was_shared
+
+
+class FairQueue(Generic[T]):
+    """Items in the order of their arrival for each client, and the clients in turns.
+
+    A client that had nothing waiting goes before those that were served and have more, as a new flow does in RFC 8290
+    §4.2. To be new again, a client has to miss a turn, so nobody gains by sending one item at a time.
+    """
+
+    def __init__(self) -> None:
+        self._lines: dict[Client, deque[T]] = {}  # of the clients in _new and _served; may be empty
+        self._new: deque[Client] = deque()
+        self._served: deque[Client] = deque()
+        self._new_in_a_row = 0
+        self._count = 0
+
+    def __len__(self) -> int:
+        return self._count
+
+    def __iter__(self) -> Iterator[T]:
+        """All items, client by client."""
+        for line in self._lines.values():
+            yield from line
+
+    def waiting(self, client: Client) -> int:
+        """How many items of ``client`` wait."""
+        line = self._lines.get(client)
+        return 0 if line is None else len(line)
+
+    def append(self, client: Client, item: T) -> None:
+        """Put ``item`` at the end of the client's line."""
+        self._line(client).append(item)
+        self._count += 1
+
+    def appendleft(self, client: Client, item: T) -> None:
+        """Put ``item`` at the front of the client's line."""
+        self._line(client).appendleft(item)
+        self._count += 1
+
+    def popleft(self) -> T:
+        """Take the first item of the client whose turn it is.
+
+        Raises:
+            IndexError: the queue is empty.
+        """
+        while True:
+            takes_new = bool(self._new) and (self._new_in_a_row < NEW_IN_A_ROW or not self._served)
+            client = self._new.popleft() if takes_new else self._served.popleft()
+            line = self._lines[client]
+            if line:
+                break
+            del self._lines[client]
+        self._new_in_a_row = self._new_in_a_row + 1 if takes_new else 0
+        self._served.append(client)
+        self._count -= 1
+        return line.popleft()
+
+    def _line(self, client: Client) -> deque[T]:
+        line = self._lines.get(client)
+        if line is None:
+            line = self._lines[client] = deque()
+            self._new.append(client)
+        return line
