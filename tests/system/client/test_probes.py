@@ -293,10 +293,20 @@ class CommandTests(ProbeCase):
 
     def test_end_of_the_process(self) -> None:
         """A command that hangs does not outlive the program."""
+        self.check_end_of_the_process()
+
+    def test_end_during_the_start(self) -> None:
+        """The same holds if the command already runs, but the thread that has started it is still waiting for a CPU."""
+        self.check_end_of_the_process(
+            "start = command.start_thread;",
+            "command.start_thread = lambda function: (start(function), threading.Event().wait());",
+        )
+
+    def check_end_of_the_process(self, *setup: str) -> None:
         os.mkfifo(pipe := self.directory / "pipe")
         script = (
             "import sys, threading; from twistedkv.client.concurrency.checks import Check, command;"
-            f"command._KILL_S = {HANG_S};"
+            f"command._KILL_S = {HANG_S}; {''.join(setup)}"
             f"threading.Thread(target=Check('sleep 600 >{pipe}', timeout_s=600).run, daemon=True).start();"
             "sys.stdin.read()"
         )

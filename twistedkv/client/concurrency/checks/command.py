@@ -58,7 +58,7 @@ class CommandProbe:
     def wait_until_killed(self) -> None:
         """Blocks."""
         if self._last is not None:
-            self._last.thread.join(_KILL_S)
+            self._last.ended.wait(_KILL_S)
 
 
 def _summary(status: int) -> str:
@@ -72,10 +72,12 @@ class _Execution:
 
     Attributes:
         result: the exit status, or why it could not be started. The pipe becomes readable after it is set.
+        ended: set when the command has ended and the thread has closed its end of the pipe.
     """
 
     def __init__(self, command: str) -> None:
         self.result: int | Exception | None = None
+        self.ended = Event()
         self._command = command
         self._interrupted = Event()
         self._lock = Lock()  # writing to a closed pipe would end a program that does not ignore SIGPIPE
@@ -83,7 +85,7 @@ class _Execution:
         os.set_blocking(self.reader, False)
         _RUNNING.add(self)
         try:
-            self.thread = start_thread(self._run)
+            start_thread(self._run)
         except OSError:
             _RUNNING.discard(self)
             os.close(self.reader)
@@ -123,6 +125,7 @@ class _Execution:
             if not self._interrupted.is_set():
                 os.write(self._writer, _END)
         os.close(self._writer)
+        self.ended.set()
 
 
 _RUNNING: Final[set[_Execution]] = set()
@@ -136,4 +139,4 @@ def _kill_all() -> None:
     for execution in running:
         execution.interrupt()
     for execution in running:
-        execution.thread.join(_KILL_S)
+        execution.ended.wait(_KILL_S)
