@@ -10,6 +10,7 @@ PYTHON ?= $(shell for python in /usr/bin/python3 python3.11 python3; do \
 	command -v "$$python" && break; done)
 PY := .venv/bin/python
 PIP := $(PY) -m pip --disable-pip-version-check --quiet
+LOCKED := --constraint=constraints/dev.txt --build-constraint=constraints/dev.txt
 PROTOC_PY := .venv/protoc/bin/python
 TRIAL := $(PY) -m twisted.trial
 
@@ -19,11 +20,16 @@ TIER := $(TRIAL) -j 4
 TIMED_TESTS := $(patsubst %,tests/long/test_%.py,alerts bucket etcdctl_check idle lost_network outages services_outage standby)
 UNTIMED_TESTS = $(filter-out $(TIMED_TESTS),$(shell find tests/long -name 'test_*.py' | sort))
 
+# For `make lock`. With UPGRADE=--upgrade-package=NAME, or an empty UPGRADE, the other packages keep their versions.
+UPGRADE := --upgrade
+COMPILE = build/lock/bin/uv pip compile --quiet --universal --python-version=3.11 --no-python-downloads \
+	--custom-compile-command='make lock' $(UPGRADE)
+
 # What `make compiled` runs.
 TARGETS := test
 
 # What an installation copies; the package itself is used where it is.
-INSTALLED := pyproject.toml tap/twisted/plugins/twistedkv_tap.py
+INSTALLED := pyproject.toml constraints/dev.txt tap/twisted/plugins/twistedkv_tap.py
 
 # Always write compiled modules, whatever the environment says: every test that starts a member takes a third less time.
 unexport PYTHONDONTWRITEBYTECODE
@@ -180,40 +186,52 @@ generate: .venv/.dev .venv/.protoc ## Regenerate the protobuf modules, docs/conf
 	$(PY) -m tools.openapi > twistedkv/api/rest/openapi.json.new
 	mv twistedkv/api/rest/openapi.json.new twistedkv/api/rest/openapi.json
 
+# This target has an environment of its own, because .venv cannot be installed while the constraints are outdated.
+lock: ## Pin the newest version of each Python package in constraints/, for all supported versions of Python.
+	"$(PYTHON)" -m venv build/lock
+	build/lock/bin/pip --quiet install --upgrade pip
+	build/lock/bin/pip --quiet install --group lock
+	$(COMPILE) --output-file=constraints/dev.txt --extra=dev --group=build pyproject.toml
+	$(COMPILE) --output-file=constraints/protoc.txt --group=protoc
+	$(COMPILE) --output-file=constraints/docs.txt --group=docs
+
 clean: ## Remove .venv and all build products, but not the data of `make serve`.
 	rm -rf .venv build dist _trial_temp* .mypy_cache .ruff_cache .hypothesis .cache .coverage twistd.log tools/console/node_modules
 	find twistedkv tests tools bench tap -name __pycache__ -prune -exec rm -rf {} +
 
-# Distributions have older versions of pip, which need twice the CPU time to find the packages.
 .venv/bin/python:
 	"$(PYTHON)" -m venv .venv
-	@$(PIP) install --upgrade pip
 
-.venv/.client: $(INSTALLED) | .venv/bin/python
-	@echo "Installing twistedkv and what it needs into .venv. This takes about a minute."
-	@$(PIP) install --editable .
+# Distributions have older versions of pip, which lack --group and --build-constraint.
+.venv/.pip: constraints/dev.txt | .venv/bin/python
+	@$(PIP) install --constraint=$< pip
 	@touch $@
 
-.venv/.dev: $(INSTALLED) | .venv/bin/python
+.venv/.client: $(INSTALLED) | .venv/.pip
+	@echo "Installing twistedkv and what it needs into .venv. This takes about a minute."
+	@$(PIP) install $(LOCKED) --editable .
+	@touch $@
+
+.venv/.dev: $(INSTALLED) | .venv/.pip
 	@echo "Installing twistedkv and the tools for developers into .venv. This takes a minute or two."
-	@$(PIP) install --upgrade --upgrade-strategy=eager --editable '.[dev]'
+	@$(PIP) install $(LOCKED) --editable '.[dev]'
 	@touch $@ .venv/.client
 
-.venv/.protoc: pyproject.toml | .venv/bin/python
+.venv/.protoc: constraints/protoc.txt pyproject.toml | .venv/.pip
 	@$(PY) -m venv --without-pip .venv/protoc
-	@$(PIP) --python $(PROTOC_PY) install --group protoc
+	@$(PIP) --python $(PROTOC_PY) install --constraint=$< --group protoc
 	@touch $@
 
-.venv/.docs: pyproject.toml | .venv/bin/python
+.venv/.docs: constraints/docs.txt pyproject.toml | .venv/.pip
 	@$(PY) -m venv --without-pip .venv/docs
-	@$(PIP) --python .venv/docs/bin/python install --group docs
+	@$(PIP) --python .venv/docs/bin/python install --constraint=$< --group docs
 	@touch $@
 
 tools/console/node_modules: tools/console/package-lock.json
 	@npm --prefix tools/console ci --include=dev --no-audit --no-fund
 	@touch $@
 
-.venv/.lowest: $(INSTALLED) | .venv/bin/python
+.venv/.lowest: $(INSTALLED) | .venv/.pip
 	@$(PY) -m venv --without-pip .venv/lowest
 	@$(PY) tools/lowest.py > .venv/lowest/constraints.txt
 	@$(PIP) --python .venv/lowest/bin/python install --no-compile --constraint=.venv/lowest/constraints.txt --editable '.[test]'

@@ -11,7 +11,6 @@ import subprocess
 import sys
 import tempfile
 from functools import cache
-from importlib import metadata
 from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
@@ -155,17 +154,21 @@ class DeclaredVersionsTests(InstallCase):
     """The versions of Python and of the dependencies in pyproject.toml are correct."""
 
     def test_no_tool_holds_a_dependency_back(self) -> None:
-        """The tests run on the versions that a user gets today."""
-        self.python = sys.executable
-        self.pip("install", "--dry-run", "--ignore-installed", "--report=report.json", *DECLARED)
-        report = json.loads((self.directory / "report.json").read_text())
-        for_users = {each["metadata"]["name"]: each["metadata"]["version"] for each in report["install"]}
+        """After ``make lock``, the tests would run on the versions that a user gets today."""
+        for_users, for_tests = self.newest_versions(*DECLARED), self.newest_versions(f"{built_wheel()}[dev]")
         self.assertIn("protobuf", for_users)
         self.assertEqual(
-            {name: metadata.version(name) for name in for_users},
+            {name: for_tests[name] for name in for_users},
             for_users,
-            "run `make clean`; if that does not help, give the tool that limits it an environment of its own",
+            "give the tool that limits it an environment of its own",
         )
+
+    def newest_versions(self, *requirements: str) -> dict[str, str]:
+        """The version of each package that pip would install today."""
+        self.python = sys.executable
+        self.pip("install", "--dry-run", "--ignore-installed", "--report=report.json", *requirements)
+        report = json.loads((self.directory / "report.json").read_text())
+        return {each["metadata"]["name"]: each["metadata"]["version"] for each in report["install"]}
 
     def do_main_job(self) -> None:
         """Run a program that uses a server and most of the dependencies."""

@@ -37,7 +37,8 @@ EXTRAS: Final = (
 )
 SHAPES: Final = ((), ("--set=members=5",), (PAIR,), (CERT_MANAGER, *EXTRAS), (PAIR, CERT_MANAGER, *EXTRAS))
 SERVICE: Final = "127.0.1.9"  # stands for the clients' Service; pod N has 127.0.1.N+1
-_INSTALLED: Final = cached("helm")
+_VERSION: Final = "4.2.0"
+_INSTALLED: Final = cached(f"helm-{_VERSION}")
 
 
 def _find() -> str | None:
@@ -211,6 +212,6 @@ class ChartCase(ServerCase):
 
 if __name__ == "__main__" and _find() is None:
     try:
-        build_once(_INSTALLED, lambda directory: install(directory, "kubernetes-helm"))
+        build_once(_INSTALLED, lambda directory: install(directory, f"kubernetes-helm={_VERSION}"))
     except (OSError, subprocess.SubprocessError) as error:
         sys.exit(f"cannot install Helm: {error}")

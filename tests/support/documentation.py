@@ -45,7 +45,7 @@ _COMMAND: Final = re.compile(r"(\S*/)?(tkv|twistedkv\w*|twistd|pip|make) ")
 _SERVES: Final = re.compile(
     r"ready to serve client requests|ready to receive web requests|serving DNS on|^(Press )?Ctrl-C", re.MULTILINE
 )
-_CHECKOUT: Final = ("Makefile", "contrib", "docs", "pyproject.toml", "tap")  # what the commands use
+_CHECKOUT: Final = ("Makefile", "constraints", "contrib", "docs", "pyproject.toml", "tap")  # what the commands use
 _STATE: Final = ".exported"
 
 
@@ -109,7 +109,8 @@ class DocumentationCase(ServerCase):
         for path in Path(sys.prefix).iterdir():
             if path.name in ("bin", "lib", "lib64", "pyvenv.cfg"):
                 (environment / path.name).symlink_to(path)
-        (environment / ".client").touch()  # so that make installs nothing
+        for stamp in (".pip", ".client"):
+            (environment / stamp).touch()  # so that make installs nothing
         self.client_port, self.peer_port, self.prometheus_port = free_ports(3)
         self.replica_ports = dict(zip((2479, 2480, 2579, 2580), free_ports(4), strict=True))
         self.cluster_port = six_ports()

@@ -1,8 +1,8 @@
 """The real Consul and Traefik on loopback.
 
 ``python -m tests.support.servers.consul`` installs both from conda-forge outside the checkout, and also Prometheus,
-because Debian builds that without ``consul_sd_configs``. Consul's release is fixed, because the tests compare answers
-with it field by field.
+because Debian builds that without ``consul_sd_configs``. The tests compare answers with this release of Consul
+field by field.
 """
 
 from __future__ import annotations
@@ -23,8 +23,8 @@ from tests.support.servers.case import ServerCase
 from tests.support.servers.cluster import until
 from tests.support.servers.processes import HANG_S, free_ports
 
-_PACKAGES: Final = ("consul=1.7.3", "traefik>=3", "prometheus")
-_INSTALLED: Final = cached("consul-1.7.3")
+_PACKAGES: Final = ("consul=1.7.3", "traefik=3.7.1", "prometheus=2.34.0")
+_INSTALLED: Final = cached("-".join(_PACKAGES).replace("=", "-"))
 
 
 def program(name: str) -> str:

@@ -24,7 +24,8 @@ from tests.support.servers.cluster import until
 from tests.support.servers.processes import ServerFailed, TLSFiles, free_ports
 
 PLACE: Final = "s3://backups/kv"
-_INSTALLED: Final = cached("seaweedfs")
+_VERSION: Final = "4.18"
+_INSTALLED: Final = cached(f"seaweedfs-{_VERSION}")
 
 
 def _find() -> str | None:
@@ -102,6 +103,6 @@ def s3_client() -> Any:
 
 if __name__ == "__main__" and _find() is None:
     try:
-        build_once(_INSTALLED, lambda directory: install(directory, "seaweedfs"))
+        build_once(_INSTALLED, lambda directory: install(directory, f"seaweedfs={_VERSION}"))
     except (OSError, subprocess.SubprocessError) as error:
         sys.exit(f"cannot install SeaweedFS: {error}")
