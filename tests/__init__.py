@@ -7,7 +7,11 @@ from pathlib import Path
 from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 
+from tests.support.timeouts import limit_all_tests
+
 ROOT = Path(__file__).resolve().parents[1]  # the checkout
+
+limit_all_tests()
 
 # Tests start programs while other threads make calls. gRPC's handlers for a fork then sometimes abort the new process.
 os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import signal
 import tempfile
 from collections.abc import Sequence
 from pathlib import Path
@@ -24,25 +23,14 @@ class ServerCase(SynchronousTestCase):
 
     directory: Path
     prefix = "twistedkv-"  # of the directory's name
-    longest_s = 1800.0  # only a test that hangs takes longer, however busy the machine is
+    longest_s = 1800.0  # in the long tiers; see tests/support/timeouts.py
 
     def setUp(self) -> None:
         """Create the directory, and start members from imported processes."""
-        self._limit_duration()
         self.patch(TwistedkvProcess, "is_warm", True)
         scratch = tempfile.TemporaryDirectory(prefix=self.prefix)
         self.addCleanup(scratch.cleanup)
         self.directory = Path(scratch.name)
-
-    def _limit_duration(self) -> None:
-        """Let the test fail where it hangs. trial only limits the duration of tests that use the reactor."""
-
-        def fail(number: int, frame: object) -> None:
-            raise self.failureException(f"the test has not ended within {self.longest_s} s")
-
-        self.addCleanup(signal.signal, signal.SIGALRM, signal.signal(signal.SIGALRM, fail))
-        self.addCleanup(signal.setitimer, signal.ITIMER_REAL, 0)
-        signal.setitimer(signal.ITIMER_REAL, self.longest_s)
 
     def start(
         self, *kinds: type[ServerProcess], options: Sequence[str] = (), plaintext: bool = False
