@@ -19,8 +19,13 @@ class OutageTests(ServicesPageCase):
         """The same holds with etcd."""
         self.check_outage(Etcd37Process)
 
+    def test_leaving(self) -> None:
+        """Instances that stop, fail or die leave in time, and a rolling restart sends no request to a stopped one."""
+        self.follow_page()
+        self.check_leaving_and_restarting()
+
     def test_leaving_with_etcd(self) -> None:
-        """Instances that stop, fail or die leave in time, and a rolling restart fails no request, as with twistedkv."""
+        """The same holds with etcd."""
         (self.server,) = self.start(Etcd37Process, plaintext=True)
         self.follow_page()
         self.check_leaving_and_restarting()

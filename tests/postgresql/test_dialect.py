@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 
 import psycopg
-from sqlalchemy import text
+from sqlalchemy import Connection, text
 from sqlalchemy.exc import DBAPIError
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -37,8 +37,20 @@ backend._connection.exec_driver_sql("SELECT pg_sleep(600)")
 """
 
 
+def tuples_read(connection: Connection) -> int:
+    """How many rows of revisions the server has read so far."""
+    connection.exec_driver_sql("SELECT pg_stat_force_next_flush()")
+    return connection.exec_driver_sql(
+        "SELECT sum(seq_tup_read + idx_tup_fetch)::bigint FROM pg_stat_user_tables"
+        " WHERE schemaname = current_schema() AND relname IN ('revisions', 'key_revisions')"
+    ).scalar_one()
+
+
 class ContractTests(OnPostgreSQL, BackendContract, SynchronousTestCase):
-    """The contract on PostgreSQL."""
+    """The contract on PostgreSQL. The work is measured by the server's own counters."""
+
+    def work(self) -> float:
+        return tuples_read(self.backend._connection)
 
 
 class CopyTests(CopyCases, OnPostgreSQL, SynchronousTestCase):
@@ -178,9 +190,9 @@ class CostTests(CostCases, OnPostgreSQL, SynchronousTestCase):
     """The work that PostgreSQL does."""
 
     def work_of(self, call: Callable[[], object]) -> int:
-        before = self._tuples_read()
+        before = tuples_read(self.connection)
         call()
-        return self._tuples_read() - before
+        return tuples_read(self.connection) - before
 
     def test_page_transfers_no_further_rows(self) -> None:
         """The server does not send the rows after the limit of bytes."""
@@ -194,10 +206,3 @@ class CostTests(CostCases, OnPostgreSQL, SynchronousTestCase):
         rows = [put(main, b"key", bytes(main * 10)) for main in range(1, 30)]
         self.backend.write(Batch(rows))
         self.assertEqual(self.backend.scan(0, EVERYTHING, 100), rows)
-
-    def _tuples_read(self) -> int:
-        self.connection.exec_driver_sql("SELECT pg_stat_force_next_flush()")
-        return self.connection.exec_driver_sql(
-            "SELECT sum(seq_tup_read + idx_tup_fetch)::bigint FROM pg_stat_user_tables"
-            " WHERE schemaname = current_schema() AND relname IN ('revisions', 'key_revisions')"
-        ).scalar_one()

@@ -101,18 +101,22 @@ class ServicesPageCase(DocumentationCase):
     def _named(self, text: str) -> set[int]:
         return {name for name, port in self.ports.items() if re.search(rf"\b{port}\b", text)}
 
-    def check_leaving_and_restarting(self) -> None:
-        """One instance is stopped, one fails its check, and one is killed. Then the others restart under load."""
+    def let_three_leave(self) -> None:
+        """Add two instances. Then 8083 is stopped, 8084 fails its check, and 8085 is killed."""
         healthy = self.directory / "site/healthy"
         healthy.touch()
         self.register("tkv service register web 127.0.0.1:8084 --check http://127.0.0.1:8081/healthy")
         killed = self.register("tkv service register web 127.0.0.1:8085 --ttl 2s")
         everybody = {8081, 8082, 8083, 8084, 8085}
         until("all know all", lambda: self.in_prometheus() == self.in_nginx() == self.in_dns() == everybody)
-        pauses = self.enterContext(Pauses())
         self._instances[8083].terminate()
         healthy.unlink()
         killed.kill()
+
+    def check_leaving_and_restarting(self) -> None:
+        """Three instances leave in time, and no request reaches the others while they restart. For tests/long only."""
+        self.let_three_leave()
+        pauses = self.enterContext(Pauses())
         began_s = time.monotonic()
 
         def in_time(what: str, condition: Callable[[], bool], intervals_s: float) -> None:
@@ -134,6 +138,10 @@ class ServicesPageCase(DocumentationCase):
             restarts = pool.submit(self._check_restarts, pauses)
             in_time("they have left Prometheus", lambda: self.in_prometheus() <= {8081, 8082}, 2 + _PROMETHEUS_S)
             restarts.result()
+        self.check_scraped()
+
+    def check_scraped(self) -> None:
+        """Prometheus has collected the metric of the page's site."""
         self.assertIn(b'"1"', self.get(self.prometheus_port, "/api/v1/query?query=last_over_time(greetings_total[5m])"))
 
     def _grace_s(self) -> float:
@@ -144,14 +152,15 @@ class ServicesPageCase(DocumentationCase):
         """No request reaches a stopped instance, unless a pause of the machine has used up its drain."""
         for _ in range(_RESTART_ROUNDS):
             paused_s, known = pauses.total_s(), len(self._nginx_log.read_text())
-            self._restart_under_load()
+            self.restart_under_load()
             log = self._nginx_log.read_text()[known:]  # nginx hides a failed request by trying the next instance
             if not self._named(log) & {8081, 8082}:
                 return
             self.assertGreater(pauses.total_s(), paused_s, log)
         self.fail(log)
 
-    def _restart_under_load(self) -> None:
+    def restart_under_load(self) -> None:
+        """Restart 8081 and 8082 in turn. All requests to nginx must succeed meanwhile."""
         done = threading.Event()
 
         def load() -> int:

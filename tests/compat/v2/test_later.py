@@ -7,7 +7,7 @@ from tests.support.clients.programs import TWISTEDKVCTL, run
 from tests.support.clients.twistedkvctl import CommandCase
 from tests.support.clients.v2 import V2Client, V2Response, form
 from tests.support.etcd import V3_7
-from tests.support.servers.cluster import start_together, until
+from tests.support.servers.cluster import STEADY_LEADER, start_together, until
 from tests.support.servers.processes import Etcd36Process, Etcd37Process, EtcdProcess, ServerProcess, TwistedkvProcess
 
 
@@ -15,7 +15,7 @@ class LaterMembersTests(CommandCase):
     def test_they_join_and_live(self) -> None:
         """They join a cluster whose log has v2 entries, some from etcd 3.5. From then on, v2 keys cannot be changed,
         and all members of etcd can be restarted and upgraded."""
-        cluster = self.cluster_of(TwistedkvProcess, TwistedkvProcess, EtcdProcess, secure=False)
+        cluster = self.cluster_of(TwistedkvProcess, TwistedkvProcess, EtcdProcess, options=STEADY_LEADER, secure=False)
         cluster.start()
         ours = cluster.members[0]
         cluster.make_leader(ours)  # an etcd 3.5 that leads would send them its log

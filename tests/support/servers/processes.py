@@ -37,7 +37,7 @@ _LOG_TAIL_BYTES = 6000
 _READY_PAUSES_S = (0.02, 0.1)  # between two health checks, at first and in the end; each costs a TLS handshake
 _CLOCK_TICKS = os.sysconf("SC_CLK_TCK")
 _PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
-_SERVER_PORTS = range(10_000, 32_000)  # Linux gives clients those from 32768 on
+_SERVER_PORTS = range(10_120, 32_000)  # Chromium refuses 10080, and Linux gives clients those from 32768 on
 _PORTS_AT_ONCE = 40  # reserved by one process
 _TAKING_PORTS = Lock()  # tests make servers on several threads
 

@@ -1,46 +1,23 @@
-"""Leases expire in real time: not early, and soon after their TTL."""
+"""Leases expire in a real process, and never early.
+
+A pause of the machine cannot fail these tests. How soon a lease expires, and that renewals in time keep it, is tested
+with a simulated clock in ``tests/unit/server/test_member.py`` and ``tests/unit/api/services/test_lease.py``.
+"""
 
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
-from queue import Queue
-from threading import Event, Thread
 
 import grpc
 
+from tests.support.clients.v3 import KEEP_ALIVE
 from tests.support.servers.case import ServerCase
+from tests.support.servers.cluster import until
 from tests.support.servers.processes import HANG_S, TwistedkvProcess
 from twistedkv.pb import rpc_pb2 as pb
 
-_LATE_S = 1.0  # a key may outlive its lease by this, because the leader checks twice a second
-
-
-class _Deletion(Thread):
-    """Records when a key is deleted."""
-
-    def __init__(self, channel: grpc.Channel, key: bytes) -> None:
-        super().__init__(daemon=True)
-        self._channel = channel
-        self._key = key
-        self.deleted_s: Queue[float] = Queue()
-        self.watching: Queue[bool] = Queue()
-
-    def run(self) -> None:
-        """Watch until the key is deleted."""
-        requests: Queue[bytes] = Queue()
-        create = pb.WatchCreateRequest(key=self._key)
-        requests.put(pb.WatchRequest(create_request=create).SerializeToString())
-        stream = self._channel.stream_stream("/etcdserverpb.Watch/Watch")(iter(requests.get, b""))
-        for message in stream:
-            response = pb.WatchResponse.FromString(message)
-            if response.created:
-                self.watching.put(True)
-            if any(event.type == event.DELETE for event in response.events):
-                self.deleted_s.put(time.monotonic())
-                requests.put(b"")
-                return
+_SHORT_TTL_S = 2
+_LONG_TTL_S = 3600
 
 
 class RegistrationTests(ServerCase):
@@ -49,72 +26,50 @@ class RegistrationTests(ServerCase):
     def setUp(self) -> None:
         super().setUp()
         (self.server,) = self.start(TwistedkvProcess, plaintext=True)
+        self.kv = self.client(self.server)
+        self.assertTrue(self.register(b"other", 8, _LONG_TTL_S))
 
-    @contextmanager
-    def connected(self) -> Iterator[grpc.Channel]:
-        options = [("grpc.use_local_subchannel_pool", 1), ("grpc.enable_http_proxy", 0)]
-        with grpc.insecure_channel(self.server.address, options) as channel:
-            yield channel
+    def register(self, key: bytes, lease: int, ttl_s: int) -> bool:
+        """Put a key with a lease. Returns False if the lease has expired before the put."""
+        self.kv.call(pb.LeaseGrantRequest(ID=lease, TTL=ttl_s))
+        return self.kv.call(pb.PutRequest(key=key, lease=lease)).code == 0
 
-    def register(self, channel: grpc.Channel, ttl_s: int, lease: int = 7, key: bytes = b"service") -> None:
-        """Put a key with a lease."""
-        for path, request in (
-            ("/etcdserverpb.Lease/LeaseGrant", pb.LeaseGrantRequest(ID=lease, TTL=ttl_s)),
-            ("/etcdserverpb.KV/Put", pb.PutRequest(key=key, lease=lease)),
-        ):
-            channel.unary_unary(path)(request.SerializeToString(), timeout=HANG_S)
+    def renew(self, lease: int) -> int:
+        """Renew a lease, and return its TTL, which is 0 if it has expired."""
+        with grpc.insecure_channel(self.server.address, [("grpc.enable_http_proxy", 0)]) as channel:
+            request = pb.LeaseKeepAliveRequest(ID=lease).SerializeToString()
+            (response,) = channel.stream_stream(KEEP_ALIVE.path)(iter([request]), timeout=HANG_S)
+        return pb.LeaseKeepAliveResponse.FromString(response).TTL
 
-    def keep_alive(self, channel: grpc.Channel, pauses_s: Sequence[float]) -> tuple[float, float]:
-        """Renew the lease once after each pause, and return when the last renewal was sent and when it was
-        acknowledged."""
-        requests: Queue[bytes] = Queue()
-        answers = channel.stream_stream("/etcdserverpb.Lease/LeaseKeepAlive")(iter(requests.get, b""))
-        asked_s = answered_s = 0.0
-        for pause_s in pauses_s:
-            Event().wait(pause_s)  # time is what this is about
-            asked_s = time.monotonic()
-            requests.put(pb.LeaseKeepAliveRequest(ID=7).SerializeToString())
-            self.assertEqual(pb.LeaseKeepAliveResponse.FromString(next(answers)).TTL, 2)
-            answered_s = time.monotonic()
-        requests.put(b"")
-        return asked_s, answered_s
+    def stored_keys(self) -> list[bytes]:
+        return [pair.key for pair in self.kv.call(pb.RangeRequest(key=b"\0", range_end=b"\0")).message.kvs]
 
     def test_a_dead_service_is_noticed(self) -> None:
-        """The key exists as long as the lease is renewed, and is deleted within a second after the TTL has passed. Keys
-        of other leases stay."""
-        with self.connected() as channel:
-            self.register(channel, 60, lease=8, key=b"other")
-            self.register(channel, 2)
-            deletion = _Deletion(channel, b"service")
-            deletion.start()
-            deletion.watching.get(timeout=HANG_S)
-            asked_s, answered_s = self.keep_alive(channel, (1.5, 1.5, 1.5))
-            deleted_s = deletion.deleted_s.get(timeout=HANG_S)
-            deletion.join(HANG_S)
-        left = self.client(self.server).call(pb.RangeRequest(key=b"\0", range_end=b"\0")).message
-        assert isinstance(left, pb.RangeResponse)
-        self.assertEqual([kv.key for kv in left.kvs], [b"other"])
-        self.assertGreaterEqual(deleted_s - asked_s, 2.0)
-        self.assertLessEqual(deleted_s - answered_s, 2.0 + _LATE_S)
+        """The key is deleted, but not before the TTL has passed since the last renewal. Keys of other leases stay."""
+        renewals_s: list[float] = []
+
+        def is_renewed_for_a_ttl() -> bool:
+            asked_s = time.monotonic()
+            if self.renew(7) != _SHORT_TTL_S or b"service" not in self.stored_keys():  # at first, or after a pause
+                renewals_s.clear()
+                self.register(b"service", 7, _SHORT_TTL_S)
+                return False
+            renewals_s.append(asked_s)
+            return asked_s - renewals_s[0] > _SHORT_TTL_S
+
+        until("the key has outlived its TTL", is_renewed_for_a_ttl)
+        until("the key is deleted", lambda: self.stored_keys() == [b"other"])
+        self.assertGreaterEqual(time.monotonic() - renewals_s[-1], _SHORT_TTL_S)
 
     def test_a_crash_of_the_server_ends_no_lease_early(self) -> None:
-        """After ``kill -9`` and a restart, the lease still has its key, lasts for its full TTL again, and then
-        expires."""
-        with self.connected() as channel:
-            self.register(channel, 2)
+        """After ``kill -9`` and a restart, leases still have their keys, and expire after their TTL."""
+        granted_s = time.monotonic()
+        until("the service is registered", lambda: self.register(b"service", 7, _SHORT_TTL_S))
         self.server.kill9()
-        killed_s = time.monotonic()
         self.server.start()
-        with self.connected() as channel:
-            deletion = _Deletion(channel, b"service")
-            deletion.start()
-            deletion.watching.get(timeout=HANG_S)
-            started_s = time.monotonic()
-            request = pb.LeaseTimeToLiveRequest(ID=7, keys=True).SerializeToString()
-            answer = channel.unary_unary("/etcdserverpb.Lease/LeaseTimeToLive")(request, timeout=HANG_S)
-            response = pb.LeaseTimeToLiveResponse.FromString(answer)
-            self.assertEqual((response.grantedTTL, list(response.keys)), (2, [b"service"]))
-            deleted_s = deletion.deleted_s.get(timeout=HANG_S)
-            deletion.join(HANG_S)
-        self.assertGreaterEqual(deleted_s - killed_s, 2.0)
-        self.assertLessEqual(deleted_s - started_s, 3.0 + _LATE_S)  # with the election timeout on top
+        self.kv = self.client(self.server)
+        lease = self.kv.call(pb.LeaseTimeToLiveRequest(ID=8, keys=True)).message
+        self.assertEqual((lease.grantedTTL, list(lease.keys)), (_LONG_TTL_S, [b"other"]))
+        until("the key is deleted", lambda: self.stored_keys() == [b"other"])
+        self.assertGreaterEqual(time.monotonic() - granted_s, _SHORT_TTL_S)
+        self.assertEqual(self.kv.call(pb.RangeRequest(key=b"service", revision=3)).message.count, 1)

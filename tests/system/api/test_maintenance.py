@@ -1,9 +1,8 @@
-"""Clients are served during a snapshot and during a defragmentation."""
+"""Clients are served during a snapshot and during a defragmentation. ``bench/worstcases.py`` measures their waits."""
 
 from __future__ import annotations
 
 import threading
-import time
 from concurrent.futures import ThreadPoolExecutor
 
 from tests.support.clients.etcdctl import EtcdctlCommand, run
@@ -15,7 +14,7 @@ from twistedkv.pb import rpc_pb2 as pb
 
 class SnapshotTests(ServerCase):
     def test_writes_go_on_meanwhile(self) -> None:
-        """A snapshot made during writes contains all of them up to one revision, and does not delay them."""
+        """A snapshot made during writes contains all of them up to one revision."""
         (server,) = self.start(TwistedkvProcess, plaintext=True)
         client, writer = self.client(server), self.client(server)
         for start in range(0, 20_000, 100):
@@ -26,14 +25,11 @@ class SnapshotTests(ServerCase):
             client.call(pb.TxnRequest(success=puts))
         stop = threading.Event()
 
-        def write() -> list[float]:
-            waited, number = [], 0
+        def write() -> list[int]:
+            codes: list[int] = []
             while not stop.is_set():
-                began = time.monotonic()
-                writer.call(pb.PutRequest(key=b"counter", value=b"%d" % number))
-                waited.append(time.monotonic() - began)
-                number += 1
-            return waited
+                codes.append(writer.call(pb.PutRequest(key=b"counter", value=b"%d" % len(codes))).code)
+            return codes
 
         with ThreadPoolExecutor(1) as pool:
             writing = pool.submit(write)
@@ -41,20 +37,19 @@ class SnapshotTests(ServerCase):
                 found = [buckets_of(server, client) for _ in range(3)]
             finally:
                 stop.set()
-            waited = writing.result()
+            self.assertEqual(set(writing.result()), {0})
         for buckets in found:
             counted = [value for value in buckets[b"key"].values() if b"counter" in value]
             self.assertEqual(len(buckets[b"key"]), 20_000 + len(counted))
             last = max(int.from_bytes(key[:8], "big") for key in buckets[b"key"])
             self.assertEqual(last, 201 + len(counted))  # no revision is missing
-        self.assertLess(max(waited), 2.0)
 
 
 class DefragmentTests(ServerCase):
     """``etcdctl defrag``."""
 
     def test_space_returns_while_clients_are_served(self) -> None:
-        """The files shrink, and no put or get of other clients is delayed."""
+        """The files shrink, and all puts and gets of other clients succeed."""
         (server,) = self.start(TwistedkvProcess, plaintext=True)
         client, other = self.client(server), self.client(server)
         for number in range(600):
@@ -64,14 +59,12 @@ class DefragmentTests(ServerCase):
         full = sum(file.stat().st_size for file in data.glob("*.db*"))
         stop = threading.Event()
 
-        def use() -> list[float]:
-            waited: list[float] = []
+        def use() -> list[int]:
+            codes: list[int] = []
             while not stop.is_set():
-                began = time.monotonic()
-                other.call(pb.PutRequest(key=b"other", value=b"%d" % len(waited)))
-                other.call(pb.RangeRequest(key=b"other"))
-                waited.append(time.monotonic() - began)
-            return waited
+                codes.append(other.call(pb.PutRequest(key=b"other", value=b"%d" % len(codes))).code)
+                codes.append(other.call(pb.RangeRequest(key=b"other")).code)
+            return codes
 
         with ThreadPoolExecutor(1) as pool:
             using = pool.submit(use)
@@ -79,9 +72,8 @@ class DefragmentTests(ServerCase):
                 self.assertIn("Finished defragmenting", run(server, EtcdctlCommand(("defrag",))).stdout)
             finally:
                 stop.set()
-            waited = using.result()
+            self.assertEqual(set(using.result()), {0})
         self.assertLess(sum(file.stat().st_size for file in data.glob("*.db*")), full // 4)
-        self.assertLess(max(waited), 1.0)
         status = client.call(pb.StatusRequest()).message
         assert isinstance(status, pb.StatusResponse)
         self.assertLess(status.dbSize, full // 4)

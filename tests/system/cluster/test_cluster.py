@@ -6,15 +6,12 @@ etcd, and tests/long has clusters under load.
 
 from __future__ import annotations
 
-import time
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
-
-from google.protobuf.message import Message
+from functools import partial
 
 from tests.support.clients.etcdctl import environment_for
 from tests.support.clients.programs import TWISTEDKVCTL, run
-from tests.support.clients.v3 import CallResult
 from tests.support.clustercase import SHORT_LOG, ClusterCase
 from tests.support.servers.cluster import start_together, until
 from tests.support.servers.processes import ServerFailed, ServerProcess, TwistedkvProcess
@@ -23,7 +20,6 @@ from twistedkv.pb import rpc_pb2 as pb
 NOT_STRICT = "--strict-reconfig-check=false"  # else each change waits until all have been connected for five seconds
 UNAVAILABLE, FAILED_PRECONDITION = 14, 9
 REMOVED = "the member has been permanently removed from the cluster; to add it again, remove its data directory first"
-_REQUEST_TIMEOUT_S = 5.0 + 2 * 0.5  # etcd's: 5 s and two election timeouts
 
 
 class LossTests(ClusterCase):
@@ -54,12 +50,7 @@ class LossTests(ClusterCase):
         cluster.wait_until_equal()
 
     def without_quorum(self, alone: ServerProcess) -> None:
-        """Check etcd's error messages and timeouts for requests without a leader."""
-
-        def timed(request: Message) -> tuple[CallResult, float]:
-            began_s = time.monotonic()
-            return self.ask(alone, request), time.monotonic() - began_s
-
+        """Check etcd's error messages for requests without a leader."""
         waiting = (
             pb.RangeRequest(key=b"k"),
             pb.PutRequest(key=b"k", value=b"w"),
@@ -68,15 +59,13 @@ class LossTests(ClusterCase):
             pb.LeaseGrantRequest(TTL=60),
         )
         with ThreadPoolExecutor() as threads:
-            refused = threads.map(timed, waiting)
-            reply, took_s = timed(pb.RangeRequest(key=b"k", serializable=True))
+            refused = threads.map(partial(self.ask, alone), waiting)
+            reply = self.ask(alone, pb.RangeRequest(key=b"k", serializable=True))
             assert isinstance(reply.message, pb.RangeResponse), reply
             self.assertEqual([kv.value for kv in reply.message.kvs], [b"v"])
-            self.assertLess(took_s, _REQUEST_TIMEOUT_S / 2)
-            for request, (reply, took_s) in zip(waiting, refused, strict=True):
+            for request, reply in zip(waiting, refused, strict=True):
                 text = "etcdserver: request timed out"
                 self.assertEqual((reply.code, reply.text), (UNAVAILABLE, text), type(request))
-                self.assertTrue(_REQUEST_TIMEOUT_S - 0.5 < took_s < _REQUEST_TIMEOUT_S + 2.0, took_s)
         self.assertEqual(self.cluster.status(alone)["errors"], ["etcdserver: no leader"])
         with self.assertRaisesRegex(ServerFailed, "unhealthy cluster"):
             self.cluster.ctl("endpoint", "health", "--command-timeout=1s", members=[alone])

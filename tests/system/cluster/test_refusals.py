@@ -19,8 +19,8 @@ from typing import NamedTuple
 import google_crc32c
 
 from tests.support.clustercase import ClusterCase
-from tests.support.servers.cluster import start_together, until
-from tests.support.servers.processes import HANG_S, ServerProcess, TLSFiles
+from tests.support.servers.cluster import STEADY_LEADER, start_together, until
+from tests.support.servers.processes import HANG_S, ServerProcess, TLSFiles, TwistedkvProcess
 from twistedkv.config.urls import parse_url
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.protocols.http1.bodies import LAST_CHUNK, chunk
@@ -56,7 +56,7 @@ class Reading(NamedTuple):
 class ClusterRefusalTests(ClusterCase):
     def setUp(self) -> None:
         super().setUp()
-        self.cluster = cluster = self.quick_cluster(3)
+        self.cluster = cluster = self.cluster_of(*[TwistedkvProcess] * 3, options=STEADY_LEADER)
         first, second, self.played = cluster.members
         self.running = [first, second]
         start_together(self.running)

@@ -1,11 +1,11 @@
-"""A short run of each target with damaged inputs; ``make fuzz`` has long ones."""
+"""A short run of each target with damaged inputs; ``make fuzz`` has long ones, and limits their CPU time."""
 
 from __future__ import annotations
 
 from hypothesis import given, settings
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.fuzzing import TARGETS, damaged, run
+from tests.support.fuzzing import TARGETS, damaged
 
 
 class ShortTests(SynchronousTestCase):
@@ -13,12 +13,12 @@ class ShortTests(SynchronousTestCase):
         target = TARGETS[name]
         seeds = target.seeds()
         for seed in seeds:
-            run(target, seed)
+            target.run(seed)
 
         @settings(max_examples=30)
         @given(damaged(seeds))
         def check(data: bytes) -> None:
-            run(target, data)
+            target.run(data)
 
         check()
 

@@ -9,7 +9,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.cputime import cpu_seconds
+from tests.support.work import lines_of
+from tests.support.worstcases import large_forms
 from twistedkv.gocompat.forms import (
     FORM_TYPE,
     MAX_BODY_BYTES,
@@ -142,10 +143,9 @@ class PairsTests(SynchronousTestCase):
         self.assertEqual(form["value"].encode("utf-8", "surrogateescape"), value)
 
     def test_large_forms_are_parsed_quickly(self) -> None:
-        """Parsing two megabytes takes well under a second, because it blocks the member."""
-        for unit in (b"%41", b"a%41", b"value", b"%41" * 80 + b"&", b"value=" + b"a" * 240 + b"&"):
-            data = b"value=" + unit * ((2 << 20) // len(unit))
-            self.assertLess(cpu_seconds(FORM.pairs, data), 1.0, unit)
+        """Parsing blocks the member, so no loop in Python visits each byte or each escape."""
+        for form in large_forms():
+            self.assertLess(lines_of(FORM.pairs, form), len(form) / 10, form[:20])
 
 
 class ReadTests(SynchronousTestCase):

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import time
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.secrecy import PLAIN_NAMES, PLAIN_VALUES, SECRET_NAMES, SECRET_VALUES
+from tests.support.worstcases import near_secrets
 from twistedkv.keyspace.secrecy import looks_secret
 
 
@@ -22,8 +21,6 @@ class SecrecyTests(SynchronousTestCase):
         self.assertEqual(found, list(SECRET_VALUES))
 
     def test_repetitive(self) -> None:
-        """A megabyte of near matches does not take quadratic time."""
-        start_s = time.process_time()
-        for head, unit in ((b"", b"://a:"), (b"://", b"a:"), (b"://a:", b"1"), (b"token", b" "), (b"", b"key=1")):
-            self.assertFalse(looks_secret(b"a", head + unit * (1_000_000 // len(unit))))
-        self.assertLess(time.process_time() - start_s, 20)
+        """A megabyte of near matches is no secret. In quadratic time, this would exceed the test's timeout."""
+        for value in near_secrets():
+            self.assertFalse(looks_secret(b"a", value))

@@ -8,6 +8,7 @@ from typing import Any
 from twisted.trial.reporter import TestResult
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.support.storage.contract import CountsLines
 from tests.unit.storage.soundbackends import BasicBackend, LastingBackend
 from twistedkv.storage.backend import Backend, BackendError, Batch, RevisionRow
 from twistedkv.storage.contract import EVERYTHING, BackendContract
@@ -104,7 +105,7 @@ class BackendContractTests(SynchronousTestCase):
         """The message for each defect is one short line that begins with the broken promise."""
         for defective, (name, promise) in DETECTED.items():
 
-            class Suite(BackendContract, SynchronousTestCase):
+            class Suite(CountsLines, BackendContract, SynchronousTestCase):
                 backend_class, disk = defective, dict[str, Any]()
 
                 def make_backend(self) -> Backend:
@@ -120,7 +121,7 @@ class BackendContractTests(SynchronousTestCase):
     def test_backend_without_optional_parts(self) -> None:
         """A backend that is not durable, never shrinks and has no optional methods passes the remaining tests."""
 
-        class Suite(BackendContract, SynchronousTestCase):
+        class Suite(CountsLines, BackendContract, SynchronousTestCase):
             durable = shrinks = False
 
             def make_backend(self) -> Backend:

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.support.storage.contract import CountsLines, without_sql
 from tests.unit.storage.soundbackends import LastingBackend
 from twistedkv.storage.backend import Backend, BackendError, Batch, Bucket
 from twistedkv.storage.contract import EVERYTHING, BackendContract, put
 
 
-class MemoryBackendTests(BackendContract, SynchronousTestCase):
+@without_sql
+class MemoryBackendTests(CountsLines, BackendContract, SynchronousTestCase):
     """The contract for the memory backend."""
 
     def setUp(self) -> None:

@@ -9,8 +9,8 @@ from typing import Any
 from twisted.internet.testing import StringTransport
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.cputime import cpu_seconds
 from tests.support.httpfakes import FORM, GET, PEER, Wire, parse, put, request
+from tests.support.work import lines_of
 from twistedkv.api.http.site import AccessRules
 from twistedkv.gocompat.forms import MAX_BODY_BYTES
 from twistedkv.protocols.http import MAX_DISCARDED_BYTES, NO_FIELDS, Answer
@@ -367,7 +367,7 @@ class ManyWatchersTests(SynchronousTestCase):
     COUNT = 10_000
 
     def test_ten_thousand_long_polls(self) -> None:
-        """Each takes a few kilobytes and no timer. All get an event within a second, and then their memory is freed."""
+        """Each takes a few kilobytes and no timer. All get an event for little work, and then their memory is freed."""
         wire = Wire()
         protocols = [wire.server.connection(PEER) for _ in range(self.COUNT)]
         sinks = [Sink() for _ in protocols]
@@ -385,12 +385,12 @@ class ManyWatchersTests(SynchronousTestCase):
         self.assertEqual(wire.keys.store.hub.count, self.COUNT)
         self.assertLess(each_bytes, 2048)
         self.assertEqual(len(wire.clock.getDelayedCalls()), 1)
-        notified_s = cpu_seconds(wire.send, put("1"))
+        lines = lines_of(wire.send, put("1"))
         self.assertEqual({sink.writes for sink in sinks}, {2})
         self.assertEqual(len({sink.last for sink in sinks}), 1)
         self.assertTrue(sinks[0].last.endswith(b"}\n\r\n0\r\n\r\n"))
         self.assertEqual(wire.keys.store.hub.count, 0)
-        self.assertLess(notified_s, 1.0)
+        self.assertLess(lines / self.COUNT, 300)
 
 
 class Sink(StringTransport):

@@ -38,6 +38,26 @@ class UnexpectedErrorTests(SynchronousTestCase):
         self.assertEqual(len(calls[1].sent), 1)
 
 
+class TimeoutTests(SynchronousTestCase):
+    def test_without_a_leader(self) -> None:
+        """Requests fail after 5 s and two election timeouts, as with etcd. A serializable read does not wait."""
+        member = ServingMember(started(ME), started(2), heartbeat_interval="50", election_timeout="500")
+        self.addCleanup(member.stop)
+        member.lose_leader()
+        calls = [
+            member.call("Range", pb.RangeRequest(key=b"k")),
+            member.call("Put", pb.PutRequest(key=b"k")),
+            member.call("DeleteRange", pb.DeleteRangeRequest(key=b"k")),
+            member.call("Compact", pb.CompactionRequest(revision=1)),
+            member.call("LeaseGrant", pb.LeaseGrantRequest(TTL=60)),
+        ]
+        self.assertEqual(member.answer("Range", pb.RangeRequest(key=b"k", serializable=True)).count, 0)
+        for elapsed_s, error in ((5.9, type(None)), (0.2, RequestTimeoutError)):
+            member.clock.advance(elapsed_s)
+            member.member.reactions.tick()
+            self.assertEqual([type(call.error) for call in calls], [error] * len(calls))
+
+
 class DeepRequestTests(SynchronousTestCase):
     """Requests with as many levels of nested messages as protobuf can decode. In a log entry they have one more."""
 

@@ -35,20 +35,21 @@ class TimerTests(SynchronousTestCase):
         self.reactor.run(installSignalHandlers=False)
         watchdog.cancel()
 
-    def time_timer(self, ahead_s: float) -> float:
-        began_s = time.monotonic()
-        self.clock.callLater(0.1, self.reactor.crash)
-        self.reactor.ahead_s = ahead_s
-        self.run_reactor()
-        return time.monotonic() - began_s
-
     def test_set_back(self) -> None:
         """A timer is not late if the system clock is set back."""
-        self.assertLess(self.time_timer(-3600), _HANG_S)
+        timer = self.clock.callLater(0.1, self.reactor.crash)
+        self.reactor.ahead_s = -3600
+        self.run_reactor()
+        self.assertTrue(timer.called)
 
     def test_set_forward(self) -> None:
         """A timer is not early if the system clock is set forward."""
-        self.assertGreater(self.time_timer(3600), 0.099)
+        timer = self.clock.callLater(1800, int)
+        self.reactor.ahead_s = 3600
+        self.reactor.callLater(0, self.reactor.crash)
+        self.run_reactor()
+        self.assertTrue(timer.active())
+        timer.cancel()
 
     def test_changed_timers(self) -> None:
         """Timers can be cancelled and moved, and one that fails does not affect the others."""

@@ -5,8 +5,8 @@ from __future__ import annotations
 import random
 from typing import Any
 
-from tests.support.cputime import cpu_seconds
 from tests.support.treecase import NOON_NS, SECOND_NS, DirectoryCase, RecordingHub, copied
+from tests.support.work import lines_of
 from twistedkv.state.v2.errors import V2Code, V2Error
 from twistedkv.state.v2.events import PERMANENT, V2Event
 from twistedkv.state.v2.tree import CLUSTER, KEYS, V2Store
@@ -142,16 +142,13 @@ class BigTreeTests(DirectoryCase):
     def test_wide_directory(self) -> None:
         """Requests are as fast in a directory of 20,000 keys as in an empty one; all keys can be removed at once."""
 
-        def cost(prefix: str) -> float:
-            def once() -> None:
-                for number in range(100):
-                    self.tree.set(f"{prefix}/{number}", False, "y", NOON_NS + number)
-                    self.tree.get(f"{prefix}/{number}")
-
-            return min(cpu_seconds(once) for _ in range(3))
+        def use(prefix: str) -> None:
+            for number in range(100):
+                self.tree.set(f"{prefix}/{number}", False, "y", NOON_NS + number)
+                self.tree.get(f"{prefix}/{number}")
 
         for number in range(20_000):
             self.tree.set(f"/1/wide/{number}", False, "x", NOON_NS + number)
-        self.assertLess(cost("/1/wide"), 20 * cost("/1/narrow"))  # a scan of the directory would be hundreds of times
+        self.assertLess(lines_of(use, "/1/wide"), 2 * lines_of(use, "/1/narrow"))
         self.tree.delete("/1/wide", recursive=True)
         self.assertEqual((len(self.paths()), self.tree.first_end_ns), (3 + 101, NOON_NS))

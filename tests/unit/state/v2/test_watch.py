@@ -6,8 +6,8 @@ from collections.abc import Callable
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.cputime import cpu_seconds
 from tests.support.treecase import NOON_NS, copied
+from tests.support.work import lines_of
 from twistedkv.state.v2.errors import V2Code, V2Error
 from twistedkv.state.v2.events import V2Event
 from twistedkv.state.v2.history import CAPACITY, V2History
@@ -199,7 +199,7 @@ class LiveTests(WatchCase):
     def test_ten_thousand_watchers(self) -> None:
         """Ten thousand watchers do not slow down other changes, and one change can notify all of them."""
         ears = [self.ear("/1/foo") for _ in range(10_000)]
-        self.assertLess(cpu_seconds(self.set, *["/1/bar"] * 100), 0.2)  # looking at each of them would take seconds
+        self.assertLess(lines_of(self.set, *["/1/bar"] * 100), 100 * 500)  # no change looks at each watcher
         self.set("/1/foo")
         self.assertEqual({tuple(ear.told) for ear in ears}, {("set /1/foo 101",)})
         self.assertEqual(self.hub.count, 0)

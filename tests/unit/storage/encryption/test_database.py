@@ -10,6 +10,7 @@ from pathlib import Path
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.encryption import MARKER, NEW, OLD, beginning, files_with, keyring
+from tests.support.storage.contract import CountsLines, without_sql
 from tests.unit.storage.soundbackends import BasicBackend, LastingBackend
 from twistedkv.app.data.urls import open_backend
 from twistedkv.config.load import load_config
@@ -52,7 +53,8 @@ def change_key(backend) -> None:
     backend.forget_former_keys()
 
 
-class ContractTests(BackendContract, SynchronousTestCase):
+@without_sql
+class ContractTests(CountsLines, BackendContract, SynchronousTestCase):
     def setUp(self) -> None:
         self.disk: dict[str, object] = {}
         super().setUp()

@@ -22,7 +22,16 @@ from twistedkv.storage.sql.sqlite import SQLite
 
 
 class SQLiteBackendTests(OnSQLite, BackendContract, SynchronousTestCase):
-    """The contract on SQLite."""
+    """The contract on SQLite. The work is measured in instructions of SQLite's virtual machine."""
+
+    steps = 0
+
+    def work(self) -> float:
+        self.backend._connection.connection.driver_connection.set_progress_handler(self._count_step, 1)
+        return self.steps
+
+    def _count_step(self) -> None:
+        self.steps += 1
 
 
 class EagerIndexTests(OnSQLite, ReferenceCase, SynchronousTestCase):
