@@ -25,6 +25,17 @@ UPGRADE := --upgrade
 COMPILE = build/lock/bin/uv pip compile --quiet --universal --python-version=3.11 --no-python-downloads \
 	--custom-compile-command='make lock' $(UPGRADE)
 
+# The process tests of the CI gate: a few for each real component, the slow ones first. None may assert on a duration.
+COMPONENT_TESTS := \
+	$(addprefix tests.system.,cluster.test_bucket cluster.test_cluster api.test_openapi api.test_http_curl \
+		api.test_http_nginx cli.test_consul cli.test_haproxy cli.test_key_space cli.test_serve monitoring.test_alerts \
+		process.test_lifecycle process.test_released process.test_chart.RenderingTests) \
+	$(addprefix tests.compat.,cluster.test_membership api.test_differential api.test_watch api.test_client_libraries \
+		tools.test_etcdctl v2.test_mixed) \
+	$(addprefix tests.postgresql.,test_standby test_backend test_dialect test_pooler test_released) \
+	$(addprefix tests.mysql.,test_contract test_member) \
+	tests.console.test_tree
+
 # What `make compiled` runs.
 TARGETS := test
 
@@ -71,6 +82,13 @@ check-console: tools/console/node_modules ## Check style and types of the consol
 vendor: tools/console/node_modules ## Bundle the console's editor, CodeMirror, again. Needs Node.js and npm.
 	npm --prefix tools/console --silent run vendor
 
+test-components: .venv/.dev .venv/.protoc install-programs ## Run the gate's tests with etcd, PostgreSQL, MariaDB, Chromium, S3, Consul, the proxies and Helm.
+	$(TIER) $(COMPONENT_TESTS)
+
+test-all: ## Run all checks and tests except test-long, test-install and test-kubernetes, in about half an hour.
+	@"$(PYTHON)" -m tools.ci --keep-going install-tools install-programs check check-console test coverage test-lowest \
+		test-system test-postgresql test-mysql test-console test-compat compiled instructions bench-worst-cases
+
 test-system: .venv/.dev helm seaweedfs consul openapi-tools ## Test real processes and the manual's examples. Needs etcdctl, curl, faketime, Prometheus, nginx, HAProxy, dig, acl and Node.js.
 	$(TIER) tests.system
 
@@ -114,20 +132,24 @@ coverage: .venv/.dev ## Demand full branch coverage of Raft, the state machine a
 		tests.unit.storage.encryption.test_formats
 	$(PY) -m coverage report
 
+install-tools: .venv/.dev .venv/.protoc tools/console/node_modules ## Install what the checks and `make test` need.
+
+install-programs: helm seaweedfs consul openapi-tools etcd ## Install the programs of the next five targets into ~/.cache/twistedkv.
+
 etcd: .venv/.dev ## Build the releases of etcd that tests and benchmarks compare with, once. Needs Go.
 	$(PY) -m tests.support.etcd
 
 helm: .venv/.dev ## Install Helm for the tests of the chart with micromamba, unless it is there.
-	-$(PY) -m tests.support.chart
+	$(PY) -m tests.support.chart
 
 seaweedfs: .venv/.dev ## Install SeaweedFS, an S3 server for the tests of backups, with micromamba, unless it is there.
-	-$(PY) -m tests.support.servers.s3
+	$(PY) -m tests.support.servers.s3
 
 consul: .venv/.dev ## Install Consul, Traefik and a Prometheus with Consul's discovery for the tests, with micromamba, once.
-	-$(PY) -m tests.support.servers.consul
+	$(PY) -m tests.support.servers.consul
 
 openapi-tools: .venv/.dev ## Install Schemathesis and a generator of clients for the tests, once, and print their Python.
-	-@$(PY) -m tests.support.openapi
+	@$(PY) -m tests.support.openapi
 
 hostile: .venv/.dev ## Attack a member in ten ways, and measure the effect on other clients.
 	$(PY) -m bench.hostile
@@ -160,6 +182,9 @@ bench: .venv/.dev etcd ## Compare a member with etcd on this machine, also under
 
 instructions: .venv/.dev ## Fail if a Put, a Range or a watch event needs 3 % more instructions than recorded. Needs valgrind.
 	$(PY) -m bench.instructions
+
+bench-worst-cases: .venv/.dev ## Fail if an unusual input, a snapshot or a defragmentation blocks a member for too long.
+	$(PY) -m bench.worstcases
 
 bench-large: .venv/.dev etcd ## Compare large requests and stores with etcd; three members must keep their leader.
 	$(PY) -m bench.large

@@ -1,1 +1,1 @@
-"""Programs for developers: generators of code and documentation, and the fuzzer."""
+"""Programs for developers: generators of code and documentation, the fuzzer, and the steps of CI."""

@@ -1,6 +1,6 @@
 """``python -m bench.instructions``: fails if a Put, a Range or a watch event needs 3 % more instructions than recorded.
 
-The last line has the form of trial's, so that ``.ci/summary.py`` counts each figure as a test.
+The last line has the form of trial's, so that ``tools/ci.py`` counts each figure as a test.
 """
 
 from __future__ import annotations

@@ -1,0 +1,162 @@
+"""Runs targets of the Makefile as steps, and ends with what has failed, how to repeat it, and a count of the tests.
+
+``.ci/run`` and ``make test-all`` use it. It needs only the standard library, because its first step installs the rest.
+"""
+
+from __future__ import annotations
+
+import argparse
+import re
+import shlex
+import subprocess
+import sys
+import time
+from collections import Counter
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+TRIAL: Final = (".venv/bin/python", "-m", "twisted.trial")
+MAX_RETRIED: Final = 5  # more failed tests than this are not a coincidence
+_MAX_LISTED: Final = 6  # so that the summary of a failed step fits into 30 lines
+_MAX_ERROR_CHARS: Final = 200
+
+# trial ends a run with a report for each failure, followed by the IDs of the tests, and then with the counts.
+_REPORT: Final = re.compile(r"^={79}\n\[(?:FAIL|ERROR)\]\n(.*?)\n\n((?:\S+\n)+)(?=[=-]{79}$)", re.MULTILINE | re.DOTALL)
+_RESULT: Final = re.compile(r"^(?:PASSED|FAILED) \((.*)\)$", re.MULTILINE)
+
+
+@dataclass(frozen=True)
+class Run:
+    """The exit status and the output of a command."""
+
+    status: int
+    output: str
+
+    @property
+    def failures(self) -> dict[str, str]:
+        """The first traceback of each failed test, by the test's ID."""
+        found: dict[str, str] = {}
+        for traceback, tests in _REPORT.findall(self.output):
+            for test in tests.split():
+                found.setdefault(test, traceback)
+        return found
+
+    @property
+    def counts(self) -> Counter[str]:
+        """How many tests had each outcome, by trial's names such as ``successes``."""
+        counts: Counter[str] = Counter()
+        for result in _RESULT.findall(self.output):
+            counts.update({name: int(count) for name, count in re.findall(r"(\w+)=(\d+)", result)})
+        return counts
+
+
+@dataclass(frozen=True)
+class Step:
+    """A target that has run, and the second run of its failed tests if there was one."""
+
+    target: str
+    first: Run
+    retry: Run | None = None
+
+    @property
+    def last(self) -> Run:
+        return self.retry or self.first
+
+    @property
+    def has_failed(self) -> bool:
+        return self.last.status != 0
+
+    @property
+    def flaky(self) -> dict[str, str]:
+        """The first traceback of each test that has passed only in the second run."""
+        if self.retry is None or not self.retry.counts["successes"]:
+            return {}
+        failed_again = self.retry.failures
+        return {test: traceback for test, traceback in self.first.failures.items() if test not in failed_again}
+
+
+def run_command(command: Sequence[str]) -> Run:
+    """Run a command, and show its output while it runs."""
+    print(f"\n==> {shlex.join(command)}", flush=True)
+    started_s, lines = time.monotonic(), []
+    with subprocess.Popen(
+        command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, errors="replace"
+    ) as process:
+        assert process.stdout is not None
+        for line in process.stdout:
+            print(line, end="", flush=True)
+            lines.append(line)
+    print(f"<== exit status {process.returncode} after {time.monotonic() - started_s:.0f} s", flush=True)
+    return Run(process.returncode, "".join(lines))
+
+
+def run_steps(
+    targets: Sequence[str],
+    *,
+    retried: str | None = None,
+    keep_going: bool = False,
+    run: Callable[[Sequence[str]], Run] = run_command,
+) -> list[Step]:
+    """Run the targets in order, up to the first that fails. The failed tests of ``retried`` get a second run."""
+    steps = []
+    for target in targets:
+        first, retry = run(["make", "--no-print-directory", target]), None
+        if target == retried and 0 < len(first.failures) <= MAX_RETRIED:
+            # As in the first run, the tests get a worker process. The first run's logs are kept.
+            retry = run([*TRIAL, "--jobs=1", "--temp-directory=_trial_temp_retry", *first.failures])
+        steps.append(Step(target, first, retry))
+        if steps[-1].has_failed and not keep_going:
+            break
+    return steps
+
+
+def summary(steps: Sequence[Step]) -> list[str]:
+    """The last lines of the output. A step that has failed without a failed test counts as one failure."""
+    lines = []
+    counts: Counter[str] = Counter()
+    for step in steps:
+        counts += step.first.counts + (step.retry.counts if step.retry else Counter())
+        for test, traceback in step.flaky.items():
+            lines += [*traceback.splitlines(), f"FLAKY: {test} failed as shown above, and passed when repeated.", ""]
+    failed = [step for step in steps if step.has_failed]
+    for step in failed:
+        lines += _failure_lines(step)
+    failures = sum(len(step.last.failures) or 1 for step in failed)
+    return [*lines, f"{counts['successes']} passed, {failures} failed, {counts['skips']} skipped"]
+
+
+def _failure_lines(step: Step) -> list[str]:
+    if step.target.startswith("install-"):
+        return [f"INSTALLATION FAILED: make {step.target}", "No test has failed. To repeat it, run that command.", ""]
+    listed = list(step.last.failures.items())[:_MAX_LISTED]
+    lines = [f"STEP FAILED: make {step.target}"]
+    for test, traceback in listed:
+        lines += [f"  {test}", f"      {_error_of(traceback)}"]
+    if unlisted := len(step.last.failures) - len(listed):
+        lines.append(f"  and {unlisted} more")
+    lines.append(f"To repeat the step: make {step.target}")
+    if listed:
+        lines.append(f"To repeat these tests: {shlex.join([*TRIAL, *(test for test, _ in listed)])}")
+    return [*lines, ""]
+
+
+def _error_of(traceback: str) -> str:
+    """The first line of the exception, which follows the indented frames."""
+    lines = (line for line in traceback.splitlines() if line and not line.startswith((" ", "Traceback")))
+    return next(lines, "")[:_MAX_ERROR_CHARS]
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(prog="python -m tools.ci", description=__doc__)
+    parser.add_argument("--keep-going", action="store_true", help="run the remaining steps after one has failed")
+    parser.add_argument("--retry", metavar="TARGET", help="repeat the failed tests of this step once")
+    parser.add_argument("targets", nargs="+")
+    options = parser.parse_args()
+    steps = run_steps(options.targets, retried=options.retry, keep_going=options.keep_going)
+    print("", *summary(steps), sep="\n")
+    return int(any(step.has_failed for step in steps))
+
+
+if __name__ == "__main__":
+    sys.exit(main())
