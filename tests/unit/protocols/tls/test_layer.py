@@ -281,7 +281,7 @@ class DataTests(TLSCase):
         wire.client.wire[-1] ^= 1
         wire.pump()
         self.assertEqual(self.server.received, b"")
-        self.assertIn("BAD_RECORD_MAC", str(self.server.lost[0].value))
+        self.assertRegex(str(self.server.lost[0].value), "BAD_RECORD_MAC|RECORD_LAYER_FAILURE")  # by OpenSSL's version
         self.assertEqual(len(self.client.lost), 1)
 
     def test_clean_close(self) -> None:
