@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import re
 import sys
+from contextlib import suppress
 from typing import Any, Final, NoReturn
 
 from twistedkv.slices import Steps, at_once
@@ -41,10 +42,12 @@ def next_value(text: str, start: int = 0) -> tuple[Any, int] | None:
     if start == len(text):
         return None
     try:
-        try:
-            return _DECODER.raw_decode(text, start)
-        except RecursionError:
-            return at_once(_decode_deep(text, start, MAX_DEPTH))
+        with suppress(RecursionError):
+            value, end = _DECODER.raw_decode(text, start)
+            # From Python 3.14 on, only the size of the stack limits the decoder, so it can exceed MAX_DEPTH.
+            if text.count("[", start, end) + text.count("{", start, end) <= MAX_DEPTH or _depth(value) <= MAX_DEPTH:
+                return value, end
+        return at_once(_decode_deep(text, start, MAX_DEPTH))
     except json.JSONDecodeError as error:
         raise _translated(error) from None
 
@@ -74,6 +77,15 @@ def load_deep(text: str) -> Any:
 def without_surrogates(text: str) -> str:
     """Replace surrogates, which represent invalid UTF-8 (PEP 383) or unpaired escapes, by U+FFFD, as Go does."""
     return text if text.isascii() else _SURROGATE.sub("\ufffd", text)
+
+
+def _depth(value: Any) -> int:
+    """How many arrays and objects are nested in each other."""
+    depth, level = 0, [value]
+    while parents := [item for item in level if isinstance(item, list | dict)]:
+        level = [child for parent in parents for child in (parent.values() if isinstance(parent, dict) else parent)]
+        depth += 1
+    return depth
 
 
 def _translated(error: json.JSONDecodeError) -> JSONError:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import sys
 
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -47,6 +48,15 @@ class NextValueTests(SynchronousTestCase):
         """Go's limit for nested arrays and objects is ours."""
         self.assertIsNotNone(next_value("[" * MAX_DEPTH + "]" * MAX_DEPTH))
         self.assertRaises(JSONError, next_value, "[" * (MAX_DEPTH + 1) + "]" * (MAX_DEPTH + 1))
+
+    def test_depth_is_limited_without_a_recursion_error(self) -> None:
+        """The limit also holds if Python's decoder can go deeper, as in Python 3.14. It does not limit the width."""
+        self.addCleanup(sys.setrecursionlimit, sys.getrecursionlimit())
+        sys.setrecursionlimit(2 * MAX_DEPTH)
+        deepest = '[{"a":' * (MAX_DEPTH // 2) + "1" + "}]" * (MAX_DEPTH // 2)
+        self.assertIsNotNone(next_value(deepest[:-1] + ",[]]"))
+        self.assertRaises(JSONError, next_value, f"[{deepest}]")
+        self.assertEqual(next_value(f"[{'[],' * MAX_DEPTH}[]]")[0], [[]] * (MAX_DEPTH + 1))
 
 
 class LoadsTests(SynchronousTestCase):
