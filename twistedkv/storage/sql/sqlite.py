@@ -54,7 +54,8 @@ from twistedkv.storage.sql.views.sqlite import SQLiteExpressions
 from twistedkv.storage.wal.disk import CHECK_THE_DISK, drop_cache
 
 CACHE_KIB = 16 * 1024
-CHECKPOINT_BYTES = 16 * 1024 * 1024  # of the -wal file; the longer the interval, the fewer page writes
+# Of the -wal file. A sync of the Raft log on the same disk waits for a checkpoint's syncs, so each should be short.
+CHECKPOINT_BYTES = 4 * 1024 * 1024
 WAL_LIMIT_BYTES = 32 * 1024 * 1024  # the -wal file is truncated to this size after a huge transaction
 ROOM_BYTES = 256 * 1024 * 1024  # free disk space required beyond the -wal file's size: two large transactions
 BUSY_TIMEOUT_S = 5.0  # how long to wait for another program's write
