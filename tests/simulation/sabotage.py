@@ -15,11 +15,6 @@ from twisted.python.monkey import MonkeyPatcher
 from tests.simulation.machines.observed import ObservedLog, ObservedReactions, Parts
 from twistedkv.api.access import AccessControl
 from twistedkv.api.opencalls import OpenCalls
-from twistedkv.api.quotas import growth
-from twistedkv.api.quotas.accounts import Account, limits_from
-from twistedkv.api.quotas.inflight import InFlight
-from twistedkv.api.quotas.prefixes import PrefixLimits
-from twistedkv.api.quotas.users import UserLimits
 from twistedkv.api.rest.leases import Leases
 from twistedkv.api.services.reader import Reader
 from twistedkv.app.healing.examination import Finding, Verdict
@@ -31,6 +26,11 @@ from twistedkv.app.pki.files.span import Span
 from twistedkv.errors import KVError
 from twistedkv.protocols.tls.refusals import Enforcement
 from twistedkv.protocols.tls.revocation import RevocationWatch
+from twistedkv.quotas import growth
+from twistedkv.quotas.accounts import Account, limits_from
+from twistedkv.quotas.inflight import InFlight
+from twistedkv.quotas.prefixes import PrefixLimits
+from twistedkv.quotas.users import UserLimits
 from twistedkv.raft.messages import Entry, HardState, Role, SnapshotMeta
 from twistedkv.raft.node import RaftNode
 from twistedkv.raft.state import RaftState, Stuck

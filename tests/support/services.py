@@ -17,7 +17,6 @@ from tests.support.membercase import PlayedPeers, started
 from tests.support.station import Station
 from twistedkv.api.access import AccessControl
 from twistedkv.api.interceptor import Interceptor
-from twistedkv.api.quotas.builder import MemberQuotas
 from twistedkv.api.services.builder import OnDenied, all_methods, key_methods, reader_of, response_headers
 from twistedkv.api.services.history import FindAuthors
 from twistedkv.api.services.rangestream import RangeStreamService
@@ -32,6 +31,7 @@ from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.pb.raft_pb2 import ConfChange, ConfChangeAddLearnerNode
 from twistedkv.protocols.peer.interfaces import Version
 from twistedkv.protocols.rpc import Call, ServerMethod
+from twistedkv.quotas.builder import MemberQuotas
 from twistedkv.raft import messages as raft
 from twistedkv.server.auth.passwords import Passwords
 from twistedkv.server.auth.tokens import SimpleTokens

@@ -18,7 +18,6 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from tools.reference._markdown import from_plain, table
 from twistedkv.api import standby
-from twistedkv.api.quotas import metrics as quotas
 from twistedkv.app.member.standby import StandbyState
 from twistedkv.app.pki.cluster.keeper import Keeper
 from twistedkv.app.pki.files.expiry import CertificateDates
@@ -27,6 +26,7 @@ from twistedkv.config.gates import GATES
 from twistedkv.pb.methods import RANGE
 from twistedkv.protocols.peer.msgappv2 import StreamKind
 from twistedkv.protocols.rpc import Head
+from twistedkv.quotas import metrics as quotas
 from twistedkv.server.backup.automatic import AutoBackup
 from twistedkv.server.backup.shipping import Shipper
 from twistedkv.server.metrics.metrics import Applied, Distribution, Metrics

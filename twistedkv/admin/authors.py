@@ -6,9 +6,9 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final
 
-from twistedkv.admin.servers import ask_all
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.endpoints import Endpoint
+from twistedkv.client.transport.fanout import ask_all
 from twistedkv.errors import KVError
 from twistedkv.pb.history_pb2 import AuthorsRequest, AuthorsResponse
 from twistedkv.pb.methods import AUTHORS, MEMBER_LIST

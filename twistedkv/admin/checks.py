@@ -14,13 +14,13 @@ from twistedkv.admin.encryption import check_keys
 from twistedkv.admin.facts import CERTIFICATE_ENDS, ClusterFacts, Finding, Level, MemberFacts, count_votes, names_of
 from twistedkv.admin.links import as_peers_see, check_links
 from twistedkv.admin.probe import STANDBY_WAITS
-from twistedkv.admin.quotas import HIGH, Kind
 from twistedkv.admin.stuck import check_stuck
 from twistedkv.client.transport.endpoints import LOOPBACK_HOSTS
 from twistedkv.config.joining import REPLICA_SUFFIX
 from twistedkv.errors import MEMBER_WAITS
 from twistedkv.gocompat.sizes import size_text
 from twistedkv.pb import rpc_pb2 as pb
+from twistedkv.quotas.admin import HIGH, Kind
 
 _MIN_SKEW_S: Final = 1.0  # smaller differences cannot be measured
 _EXPIRES_SOON: Final = timedelta(days=30)

@@ -13,17 +13,18 @@ from typing import Final
 from cryptography import x509
 
 from twistedkv.admin.probe import Metrics, Probe, probe, standby_state
-from twistedkv.admin.quotas import QuotaReport, read_quotas_at
-from twistedkv.admin.servers import ClusterStatus, ask_all, get_cluster_status
+from twistedkv.admin.servers import ClusterStatus, get_cluster_status
 from twistedkv.client import methods
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.endpoints import Endpoint
+from twistedkv.client.transport.fanout import ask_all
 from twistedkv.client.transport.retry import SERVER_FAILED
 from twistedkv.config.joining import is_replica
 from twistedkv.errors import APPLY_WAITS, LOG_FAILS, Code, KVError
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.diagnosis_pb2 import InspectRequest, InspectResponse
 from twistedkv.protocols.tls.contexts import TLSConfig
+from twistedkv.quotas.admin import QuotaReport, read_quotas_at
 
 CERTIFICATE_ENDS: Final = "twistedkv_certificate_expiration_timestamp_seconds"
 NO_DIAGNOSIS: Final = "etcd and earlier releases of twistedkv cannot do that"

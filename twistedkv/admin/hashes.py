@@ -7,9 +7,10 @@ from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple, TypeVar
 
 from twistedkv.admin.facts import Finding, Level, MemberFacts
-from twistedkv.admin.servers import ask_all, get_status
+from twistedkv.admin.servers import get_status
 from twistedkv.client import methods
 from twistedkv.client.transport.channel import Channel
+from twistedkv.client.transport.fanout import ask_all
 from twistedkv.errors import DATABASE_FAILS, KVError
 from twistedkv.pb import rpc_pb2 as pb
 

@@ -9,9 +9,9 @@ from typing import Final, NamedTuple
 
 from twistedkv.admin.ages import age_text
 from twistedkv.admin.facts import NO_DIAGNOSIS, Finding, Level, MemberFacts, names_of
-from twistedkv.admin.servers import ask_all
 from twistedkv.client import methods
 from twistedkv.client.transport.channel import Channel
+from twistedkv.client.transport.fanout import ask_all
 from twistedkv.errors import Code, KVError, UserEmptyError
 from twistedkv.pb.diagnosis_pb2 import Rehearsal, RehearseRequest, RehearseResponse
 

@@ -1,68 +1,24 @@
-"""Calls to each server of a cluster, instead of to any one of them."""
+"""The status of each server of a cluster."""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from twistedkv.client import methods
 from twistedkv.client.transport.endpoints import Endpoint
+from twistedkv.client.transport.fanout import Answers, ask_all
 from twistedkv.config.joining import is_replica
-from twistedkv.errors import Code, KVError, RPCError
+from twistedkv.errors import KVError
 from twistedkv.pb import rpc_pb2 as pb
 
 if TYPE_CHECKING:  # slow to import
     from twistedkv.client.transport.channel import Channel
 
-T = TypeVar("T")
-
 ALARM: Final = re.compile(r"memberID:(\d+) +alarm:(\w+)")
 """An alarm among the errors of a status: the member's ID, and the kind. etcd 3.7 writes one space or two."""
-
-Answers = list[tuple[Endpoint, T]]
-
-
-async def ask_all(
-    channel: Channel,
-    endpoints: Iterable[Endpoint],
-    ask: Callable[[Channel], Awaitable[T]],
-    patient: bool = True,
-    timeout_s: float | None = None,
-) -> tuple[Answers[T], Answers[KVError]]:
-    """Call ``ask`` for several servers concurrently. Returns the results and the errors, in the order of endpoints.
-
-    Args:
-        patient: see :class:`~twistedkv.client.transport.channel.Channel`.
-        timeout_s: for everything together; None: each step has its own timeout.
-    """
-    from twisted.internet.defer import Deferred, DeferredList  # slow to import
-    from twisted.python.failure import Failure
-
-    async def ask_one(endpoint: Endpoint) -> T:
-        async with channel.only(endpoint, patient) as server:
-            return await ask(server)
-
-    def give_up(result: object, timeout_s: float) -> T:
-        raise RPCError(Code.DEADLINE_EXCEEDED, f"no response within {timeout_s:g} s")
-
-    asked = [(each, Deferred.fromCoroutine(ask_one(each))) for each in endpoints]
-    if timeout_s is not None:
-        for _, answer in asked:
-            answer.addTimeout(timeout_s, channel.reactor, give_up)
-    # If the caller is cancelled, this cancels all calls, not only the one that is waited for.
-    results = await DeferredList([answer for _, answer in asked], consumeErrors=True)
-    answers: Answers[T] = []
-    errors: Answers[KVError] = []
-    for (endpoint, _), (_, result) in zip(asked, results, strict=True):
-        if not isinstance(result, Failure):
-            answers.append((endpoint, result))
-        elif isinstance(result.value, KVError):
-            errors.append((endpoint, result.value))
-        else:
-            result.raiseException()
-    return answers, errors
 
 
 async def get_status(server: Channel) -> pb.StatusResponse:
@@ -112,7 +68,7 @@ async def get_cluster_status(channel: Channel, timeout_s: float | None = None) -
     """Ask every member for its status, at the user's endpoints and at the advertised URLs.
 
     Args:
-        timeout_s: see :func:`ask_all`.
+        timeout_s: see :func:`~twistedkv.client.transport.fanout.ask_all`.
     """
     members = (await channel.unary(methods.MEMBER_LIST, pb.MemberListRequest())).members  # needs no quorum
     advertised = [Endpoint.parse(url) for each in members for url in each.clientURLs]

@@ -43,7 +43,7 @@ class Interceptor:
     call_later: Callable[..., IDelayedCall]
     election_timeout_s: float
     log_failure: LogFailure  # logs exceptions that handlers raise when their stream is ended
-    limit_checks: Callable[[], list[Check]] = list  # those that the users' limits need now; see twistedkv.api.quotas
+    limit_checks: Callable[[], list[Check]] = list  # those that the users' limits need now; see twistedkv.quotas
 
     def __post_init__(self) -> None:
         self._streams: WeakSet[Call] = WeakSet()  # those that require a leader; may include finished ones

@@ -16,10 +16,11 @@ from twisted.internet.task import deferLater
 
 from twistedkv.admin.facts import CERTIFICATE_ENDS, MemberFacts, ask_members, count_votes
 from twistedkv.admin.probe import Metrics, probe, standby_state
-from twistedkv.admin.servers import ALARM, ask_all, get_status
+from twistedkv.admin.servers import ALARM, get_status
 from twistedkv.client import methods
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.endpoints import Endpoint
+from twistedkv.client.transport.fanout import ask_all
 from twistedkv.client.transport.retry import SERVER_FAILED
 from twistedkv.console.health import Health, alarms_of, health_of
 from twistedkv.errors import KVError

@@ -13,10 +13,11 @@ from typing import Final
 
 from twisted.internet.task import deferLater
 
-from twistedkv.admin.servers import ask_all, get_status, newest_of
+from twistedkv.admin.servers import get_status, newest_of
 from twistedkv.client import methods
 from twistedkv.client.kv.snapshots import checked_pieces
 from twistedkv.client.transport.channel import Channel
+from twistedkv.client.transport.fanout import ask_all
 from twistedkv.errors import Code, KVError, RPCError
 from twistedkv.pb import rpc_pb2 as pb
 

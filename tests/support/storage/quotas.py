@@ -5,9 +5,9 @@ from __future__ import annotations
 from tests.support.clients.quotas import list_quotas, set_quota
 from tests.support.servers.case import ServerCase
 from tests.support.servers.processes import TwistedkvProcess
-from twistedkv.api.quotas.service import MAX_SUBJECT_BYTES
 from twistedkv.errors import Code
 from twistedkv.pb.rpc_pb2 import PutRequest
+from twistedkv.quotas.service import MAX_SUBJECT_BYTES
 
 _LONG = (bytes(range(256)) + bytes(reversed(range(256))))[: MAX_SUBJECT_BYTES - 1]
 # A collation for text would take some of them for equal, and an index of leading bytes the two long ones.

@@ -9,10 +9,10 @@ from tests.support.flips import flip_text
 from tests.support.servers.cluster import until
 from tests.support.servers.encryption import EncryptionCase
 from tests.support.servers.processes import ServerProcess, TwistedkvProcess
-from twistedkv.api.quotas.service import MAX_SUBJECT_BYTES
 from twistedkv.errors import Code
 from twistedkv.pb.methods import HASH
 from twistedkv.pb.rpc_pb2 import AuthRoleAddRequest, PutRequest
+from twistedkv.quotas.service import MAX_SUBJECT_BYTES
 
 PREFIX = b"a\0\xff".ljust(MAX_SUBJECT_BYTES, b"/")
 

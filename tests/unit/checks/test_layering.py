@@ -14,7 +14,7 @@ from tests import ROOT
 # The modules and folders of a package that are not listed are above those that are, and may import each other.
 ORDER = {
     "twistedkv": "errors fairness fileaccess privatefiles reactor slices turns waiting gocompat pb config raft storage "
-    "plugins state protocols client keyspace admin server api console app cli embed testing",
+    "plugins state protocols client keyspace server quotas admin api console app cli embed testing",
     "twistedkv.storage": "optional backend checksums keyring columns interfaces urls paging previous mvcc wal sql "
     "mysql postgresql",
     "twistedkv.client": "methods awaitable transport finding kv concurrency",

@@ -7,7 +7,6 @@ from dataclasses import replace
 
 from twistedkv.api.access import AccessControl
 from twistedkv.api.interceptor import LEADERLESS_TIMEOUTS
-from twistedkv.api.quotas.users import UserLimits
 from twistedkv.api.rest.directories import Directories
 from twistedkv.api.rest.exchange import Services
 from twistedkv.api.rest.keys import Keys
@@ -21,6 +20,7 @@ from twistedkv.api.rest.watching.streams import Streams
 from twistedkv.api.services.builder import reader_of
 from twistedkv.protocols.rpc import CallObserver, MethodTable
 from twistedkv.protocols.status import LogFailure
+from twistedkv.quotas.users import UserLimits
 from twistedkv.server.auth.passwords import Passwords
 from twistedkv.server.member import Member
 

@@ -17,7 +17,6 @@ from typing import Final, Protocol
 from google.protobuf.message import Message
 from twisted.internet.defer import Deferred
 
-from twistedkv.api.services.replies import ResponseHeaders, replying
 from twistedkv.errors import AuthFailedError, AuthNotEnabledError, NoPasswordError
 from twistedkv.pb import methods as api
 from twistedkv.pb import rpc_pb2 as pb
@@ -26,6 +25,7 @@ from twistedkv.protocols.rpc import Call, Peer, ServerMethod
 from twistedkv.server.auth.passwords import Passwords
 from twistedkv.server.auth.tokens import Tokens
 from twistedkv.server.core.proposals import Proposer
+from twistedkv.server.replies import ResponseHeaders, replying
 from twistedkv.state.apply import Applier
 from twistedkv.state.auth.caller import Caller, header_of
 

@@ -6,7 +6,6 @@ from collections.abc import Callable, Iterable
 from functools import partial
 
 from twistedkv.api.access import AccessControl, Identify
-from twistedkv.api.quotas.builder import MemberQuotas
 from twistedkv.api.services.auth import AuthService, DeleteUser
 from twistedkv.api.services.cluster import ClusterService
 from twistedkv.api.services.coordination.election import election_methods
@@ -21,10 +20,10 @@ from twistedkv.api.services.maintenance import MaintenanceService
 from twistedkv.api.services.rangestream import RangeStreamService
 from twistedkv.api.services.reader import Reader
 from twistedkv.api.services.reflection import ReflectionService
-from twistedkv.api.services.replies import ResponseHeaders
 from twistedkv.api.services.snapshot import SnapshotDownloads
 from twistedkv.api.services.watch import WatchService
 from twistedkv.protocols.rpc import Call, MethodTable, ServerMethod
+from twistedkv.quotas.builder import MemberQuotas
 from twistedkv.server.auth.passwords import Passwords
 from twistedkv.server.auth.tokens import Tokens
 from twistedkv.server.diagnosis.links import LinkTester
@@ -35,6 +34,7 @@ from twistedkv.server.lease.primary import PrimaryLessor
 from twistedkv.server.member import Member
 from twistedkv.server.membership.reconfiguration import Reconfiguration
 from twistedkv.server.membership.transfer import transfer
+from twistedkv.server.replies import ResponseHeaders
 from twistedkv.server.tasks.corruption import hash_at
 
 OnDenied = Callable[[Call, bytes, bytes], None]  # see WatchService

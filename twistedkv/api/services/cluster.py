@@ -9,11 +9,11 @@ from google.protobuf.message import Message
 from twisted.internet.defer import Deferred
 
 from twistedkv.api.access import token_of
-from twistedkv.api.services.replies import ResponseHeaders, replying
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.methods import MEMBER_ADD, MEMBER_LIST, MEMBER_PROMOTE, MEMBER_REMOVE, MEMBER_UPDATE
 from twistedkv.protocols.rpc import Call, ServerMethod
 from twistedkv.server.membership.reconfiguration import Reconfiguration
+from twistedkv.server.replies import ResponseHeaders, replying
 from twistedkv.state.cluster.members import MemberInfo, Membership
 
 

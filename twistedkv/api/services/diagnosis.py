@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from twistedkv.api.services.replies import ResponseHeaders, replying
 from twistedkv.errors import Code, RPCError
 from twistedkv.pb.diagnosis_pb2 import InspectResponse, RehearseRequest
 from twistedkv.pb.methods import INSPECT, REHEARSE
 from twistedkv.protocols.rpc import Call, ServerMethod
 from twistedkv.server.diagnosis.links import LinkTester
 from twistedkv.server.diagnosis.rehearsals import LIMIT_S, Rehearsals
+from twistedkv.server.replies import ResponseHeaders, replying
 from twistedkv.storage.keyring import Keyring
 
 

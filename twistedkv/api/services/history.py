@@ -13,13 +13,13 @@ from typing import Final
 from twisted.internet.defer import Deferred
 
 from twistedkv.api.services.reader import Reader
-from twistedkv.api.services.replies import ResponseHeaders, replying, with_database
 from twistedkv.errors import Code, CompactedError, RPCError
 from twistedkv.pb.history_pb2 import AuthorsRequest, AuthorsResponse, TimesRequest, TimesResponse
 from twistedkv.pb.methods import AUTHORS, TIMES
 from twistedkv.pb.rpc_pb2 import RangeRequest
 from twistedkv.protocols.rpc import Call, ServerMethod
 from twistedkv.server.persistence.database import MemberDatabase
+from twistedkv.server.replies import ResponseHeaders, replying, with_database
 from twistedkv.slices import Steps
 from twistedkv.storage.backend import MAX_MAIN, Backend, TimedBackend
 from twistedkv.storage.mvcc.fetching import Query, RevisionGoneError

@@ -12,20 +12,20 @@ from time import monotonic
 from typing import Any
 
 from twistedkv.api.access import when_permitted
-from twistedkv.api.quotas.inflight import WriteWaiter
-from twistedkv.api.quotas.prefixes import PrefixLimits
 from twistedkv.api.services.reader import Reader
-from twistedkv.api.services.replies import answer_when
 from twistedkv.errors import TooManyOpsError
 from twistedkv.pb.encode import HeaderEncoder, prefixed
 from twistedkv.pb.methods import COMPACT, DELETE_RANGE, PUT, RANGE, TXN
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.pb.rpc_pb2 import PutRequest, RangeRequest
 from twistedkv.protocols.rpc import Call, ServerMethod
+from twistedkv.quotas.inflight import WriteWaiter
+from twistedkv.quotas.prefixes import PrefixLimits
 from twistedkv.raft.node import RaftNode
 from twistedkv.server.core.proposals import Proposer
 from twistedkv.server.core.reads import ReadIndexQueue
 from twistedkv.server.persistence.quota import Quota
+from twistedkv.server.replies import answer_when
 from twistedkv.slices import Steps, at_once
 from twistedkv.state.apply import Applier
 from twistedkv.state.auth.caller import header_of

@@ -16,7 +16,6 @@ from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
 from twistedkv.api.access import Identify, when_permitted
-from twistedkv.api.services.replies import ResponseHeaders, answer_when
 from twistedkv.errors import KVError, LeaseNotFoundError
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.encode import prefixed
@@ -31,6 +30,7 @@ from twistedkv.server.lease.forward import LeaseForward
 from twistedkv.server.lease.keys import LeaseKeys
 from twistedkv.server.lease.timetolive import TimeToLive
 from twistedkv.server.persistence.quota import Quota
+from twistedkv.server.replies import ResponseHeaders, answer_when
 from twistedkv.slices import Steps, at_once, drained
 from twistedkv.state.apply import Applier
 from twistedkv.state.auth.caller import Caller, header_of

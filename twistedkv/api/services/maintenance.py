@@ -14,7 +14,6 @@ import google_crc32c
 from twisted.internet.defer import Deferred, TimeoutError
 from twisted.internet.interfaces import IReactorTime
 
-from twistedkv.api.services.replies import ResponseHeaders, answer_when, replying, with_database
 from twistedkv.errors import (
     APPLY_WAITS,
     DATABASE_FAILS,
@@ -43,6 +42,7 @@ from twistedkv.server.persistence.database import MemberDatabase
 from twistedkv.server.persistence.quota import Quota
 from twistedkv.server.persistence.sweeper import HASHED_ROWS, Sweeper
 from twistedkv.server.persistence.walwriter import WALWriter
+from twistedkv.server.replies import ResponseHeaders, answer_when, replying, with_database
 from twistedkv.server.tasks.corruption import Hash
 from twistedkv.server.versions.reported import ReportedRelease
 from twistedkv.server.versions.v2guard import V2Guard

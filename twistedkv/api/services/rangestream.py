@@ -17,7 +17,6 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import deferLater
 
 from twistedkv.api.services.reader import Reader
-from twistedkv.api.services.replies import ResponseHeaders, answer_when, until_writable
 from twistedkv.errors import Code, CompactedError, RPCError
 from twistedkv.pb.encode import RANGE_PAIRS, range_end, varint
 from twistedkv.pb.methods import RANGE_STREAM
@@ -25,6 +24,7 @@ from twistedkv.pb.rpc_pb2 import RangeRequest
 from twistedkv.protocols.rpc import Call, ServerMethod
 from twistedkv.server.core.readmemory import Ledger
 from twistedkv.server.core.reads import ReadIndexQueue
+from twistedkv.server.replies import ResponseHeaders, answer_when, until_writable
 from twistedkv.slices import Steps
 from twistedkv.state.apply import Applier
 from twistedkv.state.operations import check_range

@@ -20,7 +20,6 @@ from twisted.internet.defer import Deferred, DeferredSemaphore
 from twisted.python.failure import Failure
 
 from twistedkv.api.access import Identify
-from twistedkv.api.services.replies import with_database
 from twistedkv.errors import CompactedError, NoDatabaseError
 from twistedkv.fairness import Client, Crowd, FairQueue
 from twistedkv.pb.rpc_pb2 import RangeRequest
@@ -28,6 +27,7 @@ from twistedkv.protocols.rpc import Call
 from twistedkv.server.core.readmemory import ReadMemory, Reservation
 from twistedkv.server.persistence.database import MemberDatabase
 from twistedkv.server.persistence.sweeper import Sweeper, installed_in
+from twistedkv.server.replies import with_database
 from twistedkv.slices import Steps, asking
 from twistedkv.state.apply import Applier
 from twistedkv.storage.backend import Backend, DamagedError

@@ -11,12 +11,12 @@ from typing import Final
 
 from twisted.logger import Logger
 
-from twistedkv.api.services.replies import until_writable
 from twistedkv.errors import Code, RPCError
 from twistedkv.pb.rpc_pb2 import SnapshotResponse
 from twistedkv.protocols.rpc import Call
 from twistedkv.server.etcdfiles.writer import StateCopy, copy_state
 from twistedkv.server.persistence.database import MemberState
+from twistedkv.server.replies import until_writable
 from twistedkv.storage.backend import Backend
 
 BLOB_BYTES: Final = 32 * 1024

@@ -14,12 +14,12 @@ from typing import Final
 from twisted.internet.interfaces import IDelayedCall
 
 from twistedkv.api.access import Identify
-from twistedkv.api.quotas.accounts import Rate, WatchCount
 from twistedkv.errors import KVError
 from twistedkv.pb.methods import WATCH
 from twistedkv.pb.rpc_pb2 import WatchCreateRequest, WatchRequest
 from twistedkv.protocols.rpc import Call, ServerMethod
 from twistedkv.protocols.status import go_text
+from twistedkv.quotas.accounts import Rate, WatchCount
 from twistedkv.server.watch.hub import WatchHub
 from twistedkv.server.watch.stream import WatchStream
 from twistedkv.state.auth.store import AuthStore

@@ -16,7 +16,6 @@ from twistedkv.api.http.endpoints import Endpoints, MonitoringEndpoints
 from twistedkv.api.http.health import MemberHealth
 from twistedkv.api.http.site import AccessRules, HTTPSite
 from twistedkv.api.interceptor import Interceptor
-from twistedkv.api.quotas.builder import MemberQuotas
 from twistedkv.api.rest.builder import RestAPI
 from twistedkv.api.services.auth import DeleteUser
 from twistedkv.api.services.builder import all_methods
@@ -27,6 +26,7 @@ from twistedkv.app.member.ports import ClientPorts, log_failure
 from twistedkv.app.pki.files.options import tls_for_other_members
 from twistedkv.app.platform import Platform
 from twistedkv.protocols.rpc import CallObserver, ServerMethod
+from twistedkv.quotas.builder import MemberQuotas
 from twistedkv.server.auth.passwords import Passwords, patient_threads
 from twistedkv.server.auth.tokens import Tokens
 from twistedkv.server.diagnosis.rehearsals import Rehearsals

@@ -8,7 +8,7 @@ from typing import Final, TypeVar
 
 import click
 
-from twistedkv.admin.servers import Answers, ask_all, get_status
+from twistedkv.admin.servers import get_status
 from twistedkv.cli.admin.servers import cluster_option, print_errors, selected_endpoints
 from twistedkv.cli.arguments import ignored_arguments, revision_option
 from twistedkv.cli.command import Group
@@ -17,6 +17,7 @@ from twistedkv.cli.output import Fields, Unquoted, header_fields, show
 from twistedkv.cli.session import run_connected
 from twistedkv.client import methods
 from twistedkv.client.transport.channel import Channel
+from twistedkv.client.transport.fanout import Answers, ask_all
 from twistedkv.errors import KVError, PermissionDeniedError, RPCError
 from twistedkv.gocompat.durations import duration_text
 from twistedkv.gocompat.sizes import size_text

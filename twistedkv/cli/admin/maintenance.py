@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from twistedkv.admin.servers import ask_all, get_status
+from twistedkv.admin.servers import get_status
 from twistedkv.cli.admin.servers import cluster_option, selected_endpoints
 from twistedkv.cli.arguments import (
     exact_arguments,
@@ -21,6 +21,7 @@ from twistedkv.cli.failures import CommandError, Status, as_command_error
 from twistedkv.cli.output import Unquoted, header_fields, id_value, show
 from twistedkv.cli.session import ask, connected, run_connected
 from twistedkv.client import methods
+from twistedkv.client.transport.fanout import ask_all
 from twistedkv.errors import KVError
 from twistedkv.gocompat.durations import duration_text
 from twistedkv.pb import rpc_pb2 as pb

@@ -7,10 +7,11 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import click
 
-from twistedkv.admin.servers import Answers, ask_all, get_status, newest_of
+from twistedkv.admin.servers import get_status, newest_of
 from twistedkv.cli.failures import as_command_error
 from twistedkv.client import methods
 from twistedkv.client.transport.endpoints import Endpoint
+from twistedkv.client.transport.fanout import Answers, ask_all
 from twistedkv.errors import KVError, NotServingError
 from twistedkv.pb import rpc_pb2 as pb
 

@@ -14,9 +14,9 @@ from typing import Final
 
 from twistedkv.admin.checks import examine
 from twistedkv.admin.facts import ClusterFacts, Finding, Level
-from twistedkv.admin.servers import ask_all
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.endpoints import ConnectError, Endpoint
+from twistedkv.client.transport.fanout import ask_all
 from twistedkv.client.transport.http import HTTPClient
 from twistedkv.client.transport.retry import SERVER_FAILED
 from twistedkv.errors import Code, KVError, NotServingError, QuotaExceededError, RateLimitedError, RPCError

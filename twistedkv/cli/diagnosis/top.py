@@ -16,7 +16,6 @@ from twisted.internet.defer import CancelledError
 from twisted.internet.task import LoopingCall, deferLater
 from twisted.python.failure import Failure
 
-from twistedkv.admin.quotas import read_quotas
 from twistedkv.cli.arguments import separator_option
 from twistedkv.cli.command import Command, settings
 from twistedkv.cli.failures import CommandError, Status
@@ -34,6 +33,7 @@ from twistedkv.gocompat.sizes import size_text
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.keys import prefix_range
 from twistedkv.pb.kv_pb2 import Event
+from twistedkv.quotas.admin import read_quotas
 
 _WINDOW: Final = 10  # intervals over which the rates are averaged
 _MAX_ROWS: Final = 20  # without a terminal

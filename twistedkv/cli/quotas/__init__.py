@@ -1,1 +1,1 @@
-"""``quota``, and the tables of use against limit. :mod:`twistedkv.admin.quotas` asks the members."""
+"""``quota``, and the tables of use against limit. :mod:`twistedkv.quotas.admin` asks the members."""

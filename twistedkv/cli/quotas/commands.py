@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 import click
 from click.shell_completion import CompletionItem
 
-from twistedkv.admin.quotas import Kind, Meter, Subject, merge, quoted_name, read_quotas, set_quota
 from twistedkv.cli.command import Group, settings
 from twistedkv.cli.completion import complete_key, quietly
 from twistedkv.cli.failures import CommandError, Status
@@ -24,6 +23,7 @@ from twistedkv.errors import KVError, UserEmptyError, UserNotFoundError
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.keys import prefix_range
 from twistedkv.pb.quotas_pb2 import ListQuotasResponse, Quota, SetQuotaRequest, SetQuotaResponse
+from twistedkv.quotas.admin import Kind, Meter, Subject, merge, quoted_name, read_quotas, set_quota
 from twistedkv.state.cluster.quotas import LIMITS, PREFIX_LIMITS, USER_LIMITS
 
 if TYPE_CHECKING:  # slow to import

@@ -7,9 +7,9 @@ from typing import Final
 
 import click
 
-from twistedkv.admin.quotas import Kind, Meter, QuotaReport, Subject
 from twistedkv.cli.output import show
 from twistedkv.cli.terminal import printable, styled, table_lines
+from twistedkv.quotas.admin import Kind, Meter, QuotaReport, Subject
 
 _BAR_WIDTH: Final = 10
 _TITLES: Final = ("QUOTA", "OF", "USED", "LIMIT", "SHARE", "NOTES")

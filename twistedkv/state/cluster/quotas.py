@@ -1,7 +1,7 @@
 """The quotas of prefixes and users, as part of the replicated state.
 
 No entry is ever refused because of a quota when it is applied. The member that a client asks checks the request before
-it proposes it (:mod:`twistedkv.api.quotas`), so members of etcd and ours apply all entries alike.
+it proposes it (:mod:`twistedkv.quotas`), so members of etcd and ours apply all entries alike.
 
 As for the feature level, the entry that changes a quota is a range request, which etcd ignores.
 """

@@ -11,10 +11,10 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.support.calls import RecordedCall
 from tests.unit.storage.soundbackends import UntimedBackend
 from twistedkv.api.services.history import MAX_NUMBERS, HistoryService
-from twistedkv.api.services.replies import ResponseHeaders
 from twistedkv.errors import Code, RPCError
 from twistedkv.pb.encode import HeaderEncoder
 from twistedkv.pb.history_pb2 import TimesRequest, TimesResponse
+from twistedkv.server.replies import ResponseHeaders
 from twistedkv.storage.backend import Batch, RevisionTime
 from twistedkv.storage.contract import put
 from twistedkv.storage.memory import MemoryBackend

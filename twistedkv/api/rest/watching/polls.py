@@ -20,7 +20,6 @@ from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.python.failure import Failure
 
-from twistedkv.api.quotas.accounts import WatchCount
 from twistedkv.api.rest.exchange import Exchange, Reading
 from twistedkv.api.rest.problems import Kind, Problem
 from twistedkv.api.rest.requests import Request
@@ -28,6 +27,7 @@ from twistedkv.errors import QuotaExceededError, StoppedError
 from twistedkv.fairness import Client, FairQueue
 from twistedkv.protocols.http import Answer
 from twistedkv.protocols.status import LogFailure
+from twistedkv.quotas.accounts import WatchCount
 from twistedkv.server.watch.hub import Observation, WatchHub
 from twistedkv.slices import Steps, in_slices
 from twistedkv.turns import Slicer

@@ -17,7 +17,6 @@ from twistedkv.api.services.coordination.innercalls import (
     first_created,
     methods_with_inner_calls,
 )
-from twistedkv.api.services.replies import until_writable
 from twistedkv.errors import Code, KVError, RPCError
 from twistedkv.pb import v3election_pb2 as election
 from twistedkv.pb.encode import varint
@@ -25,6 +24,7 @@ from twistedkv.pb.keys import created_at, prefix_end
 from twistedkv.pb.methods import CAMPAIGN, LEADER, OBSERVE, PROCLAIM, RANGE, RESIGN, TXN
 from twistedkv.pb.rpc_pb2 import DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest, TxnResponse
 from twistedkv.protocols.rpc import ServerMethod
+from twistedkv.server.replies import until_writable
 
 _KV = b"\x12"  # field of LeaderResponse
 

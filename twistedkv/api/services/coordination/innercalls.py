@@ -16,12 +16,12 @@ from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from twistedkv.api.services.replies import ResponseHeaders, replying
 from twistedkv.errors import Code, CompactedError, KVError, QuotaExceededError, RateLimitedError, RPCError
 from twistedkv.pb.keys import prefix_end
 from twistedkv.pb.methods import LEASE_GRANT, RANGE, Method, Q, R
 from twistedkv.pb.rpc_pb2 import LeaseGrantRequest, RangeRequest
 from twistedkv.protocols.rpc import Call, Cost, Handler, ServerMethod
+from twistedkv.server.replies import ResponseHeaders, replying
 from twistedkv.server.watch.hub import Observation, WatchHub
 from twistedkv.storage.mvcc.store import KeyChange
 

@@ -14,7 +14,6 @@ from functools import partial
 from cryptography import x509
 from google.protobuf.message import Message
 
-from twistedkv.api.services.replies import ResponseHeaders, replying
 from twistedkv.app.pki.cluster.following import Reporter
 from twistedkv.app.pki.cluster.invitations import Invitations
 from twistedkv.app.pki.cluster.keeper import Keeper
@@ -30,6 +29,7 @@ from twistedkv.pb import certificates_pb2 as pb
 from twistedkv.pb.methods import ADOPT, INVITE, LIST_CERTIFICATES, REDEEM, RENEW, REVOKE, ROTATE
 from twistedkv.protocols.rpc import Call, ServerMethod
 from twistedkv.protocols.tls.issued import CLIENT_NAME, DER, INVITATION_NAME, PEER_NAME, PEM, SERVER_NAME, key_id_in
+from twistedkv.server.replies import ResponseHeaders, replying
 from twistedkv.state.auth.store import ROOT
 from twistedkv.state.cluster.members import Membership
 from twistedkv.state.cluster.register import Register

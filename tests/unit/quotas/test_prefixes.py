@@ -12,8 +12,6 @@ from tests.support.requests import Requests
 from tests.support.rest import RestCase
 from tests.support.services import ServingMember
 from tests.support.steps import finished
-from twistedkv.api.quotas import growth
-from twistedkv.api.quotas.prefixes import LOG_INTERVAL_S
 from twistedkv.errors import Code, DuplicateKeyError, PermissionDeniedError, QuotaExceededError
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.auth_pb2 import Permission
@@ -22,6 +20,8 @@ from twistedkv.pb.quotas_pb2 import Quota, SetQuotaRequest
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.pb.v3election_pb2 import CampaignRequest
 from twistedkv.pb.v3lock_pb2 import LockRequest
+from twistedkv.quotas import growth
+from twistedkv.quotas.prefixes import LOG_INTERVAL_S
 from twistedkv.storage.mvcc.chunks import Chunk
 
 

@@ -6,13 +6,13 @@ from tests.support.logs import logged_warnings
 from tests.support.rest import STREAM, RestCase
 from tests.support.steps import finished
 from twistedkv.api.http.gateway import error_answer
-from twistedkv.api.quotas.accounts import AVERAGED_S, Rate
 from twistedkv.api.services.watch import HELD_S, PROMPT_REFUSALS
 from twistedkv.errors import Code, LeaseExistsError, QuotaExceededError, RateLimitedError, error_of
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.auth_pb2 import Permission
 from twistedkv.pb.quotas_pb2 import Quota, SetQuotaRequest
 from twistedkv.pb.v3lock_pb2 import LockRequest, LockResponse, UnlockRequest
+from twistedkv.quotas.accounts import AVERAGED_S, Rate
 
 PUT, GET = pb.PutRequest(key=b"k"), pb.RangeRequest(key=b"k")
 GRANT = pb.LeaseGrantRequest(TTL=60)

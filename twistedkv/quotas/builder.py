@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from twistedkv.api.quotas.members import OtherMembers
-from twistedkv.api.quotas.metrics import QuotaMetrics
-from twistedkv.api.quotas.prefixes import PrefixLimits
-from twistedkv.api.quotas.report import Report
-from twistedkv.api.quotas.service import QuotaService
-from twistedkv.api.quotas.users import UserLimits
-from twistedkv.api.services.replies import ResponseHeaders
+from twistedkv.quotas.members import OtherMembers
+from twistedkv.quotas.metrics import QuotaMetrics
+from twistedkv.quotas.prefixes import PrefixLimits
+from twistedkv.quotas.report import Report
+from twistedkv.quotas.service import QuotaService
+from twistedkv.quotas.users import UserLimits
 from twistedkv.server.member import Member
+from twistedkv.server.replies import ResponseHeaders
 
 
 class MemberQuotas:

@@ -6,7 +6,6 @@ import json
 
 from tests.support.calls import RecordedCall
 from tests.support.wires import WiredCase, learner
-from twistedkv.api.quotas.builder import MemberQuotas
 from twistedkv.api.services.builder import key_methods
 from twistedkv.config.joining import REPLICA_SUFFIX
 from twistedkv.errors import Code, QuotaExceededError
@@ -17,6 +16,7 @@ from twistedkv.pb.quotas_pb2 import ListQuotasRequest, Quota, SetQuotaRequest
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.protocols.peer.interfaces import Version
 from twistedkv.protocols.rpc import MethodTable
+from twistedkv.quotas.builder import MemberQuotas
 from twistedkv.state.auth.caller import Caller
 from twistedkv.state.cluster.levels import QUOTAS
 from twistedkv.storage.backend import Batch, Bucket

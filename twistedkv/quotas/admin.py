@@ -12,8 +12,8 @@ from dataclasses import dataclass, field
 from enum import Enum
 from typing import TYPE_CHECKING, Final
 
-from twistedkv.admin.servers import ask_all
 from twistedkv.client.transport.endpoints import Endpoint
+from twistedkv.client.transport.fanout import ask_all
 from twistedkv.config.joining import is_replica
 from twistedkv.errors import Code, KVError, RPCError
 from twistedkv.gocompat.sizes import size_text

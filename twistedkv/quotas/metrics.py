@@ -15,9 +15,9 @@ from typing import Final, NamedTuple
 from prometheus_client.metrics_core import Metric
 from twisted.python.failure import Failure
 
-from twistedkv.api.quotas.prefixes import PrefixLimits
-from twistedkv.api.quotas.users import UserLimits
 from twistedkv.pb.quotas_pb2 import Quota, Use
+from twistedkv.quotas.prefixes import PrefixLimits
+from twistedkv.quotas.users import UserLimits
 from twistedkv.slices import Steps
 from twistedkv.state.apply import Applier
 from twistedkv.state.cluster.quotas import LIMITS, limits_of

@@ -8,9 +8,9 @@ from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from twistedkv.admin.servers import ask_all
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.endpoints import Endpoint
+from twistedkv.client.transport.fanout import ask_all
 from twistedkv.errors import Code, NoLeaderError
 
 ENDPOINTS = [Endpoint.parse(f"127.0.0.1:{port}") for port in (1, 2, 3)]

@@ -10,10 +10,10 @@ from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.services import ServingMember
-from twistedkv.api.quotas import metrics
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.auth_pb2 import Permission
 from twistedkv.pb.quotas_pb2 import Quota, SetQuotaRequest
+from twistedkv.quotas import metrics
 from twistedkv.turns import Slicer
 
 

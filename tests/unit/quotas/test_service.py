@@ -8,11 +8,11 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.services import ServingMember
 from twistedkv.api.audit import Audit
-from twistedkv.api.quotas import service
 from twistedkv.errors import Code, PermissionDeniedError, UserNotFoundError
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.auth_pb2 import Permission
 from twistedkv.pb.quotas_pb2 import Quota, SetQuotaRequest
+from twistedkv.quotas import service
 from twistedkv.server.metrics.metrics import Metrics
 from twistedkv.state.cluster.levels import QUOTAS
 from twistedkv.state.cluster.quotas import LIMITS

@@ -7,15 +7,15 @@ from dataclasses import dataclass
 from random import Random
 from typing import Final
 
-from twistedkv.api.quotas.members import OtherMembers
-from twistedkv.api.quotas.report import Report
-from twistedkv.api.services.replies import ResponseHeaders, replying
 from twistedkv.errors import Code, RPCError, UserNotFoundError
 from twistedkv.pb.methods import LIST_QUOTAS, SET_QUOTA
 from twistedkv.pb.quotas_pb2 import ListQuotasRequest, Quota, SetQuotaRequest, SetQuotaResponse
 from twistedkv.protocols.rpc import Call, ServerMethod
+from twistedkv.quotas.members import OtherMembers
+from twistedkv.quotas.report import Report
 from twistedkv.server.core.proposals import Proposer
 from twistedkv.server.core.reads import ReadIndexQueue
+from twistedkv.server.replies import ResponseHeaders, replying
 from twistedkv.server.tasks.clusterversion import propose_level
 from twistedkv.state.apply import Applier
 from twistedkv.state.auth.caller import Caller, header_of

@@ -5,11 +5,11 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
-from twistedkv.api.quotas.members import OtherMembers
-from twistedkv.api.quotas.prefixes import PrefixLimits
-from twistedkv.api.quotas.users import UserLimits
 from twistedkv.pb.keys import prefix_range
 from twistedkv.pb.quotas_pb2 import ListQuotasResponse, Quota, QuotaUse
+from twistedkv.quotas.members import OtherMembers
+from twistedkv.quotas.prefixes import PrefixLimits
+from twistedkv.quotas.users import UserLimits
 from twistedkv.slices import Steps
 from twistedkv.state.apply import Applier
 from twistedkv.state.auth.caller import Caller

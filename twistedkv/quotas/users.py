@@ -11,11 +11,11 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
-from twistedkv.api.quotas.accounts import Account, Limit, WatchCount, limits_from
 from twistedkv.pb import methods
 from twistedkv.pb.quotas_pb2 import Quota, Use, UserUse
 from twistedkv.pb.rpc_pb2 import DeleteRangeRequest, LeaseGrantRequest, TxnRequest
 from twistedkv.protocols.rpc import Call, Check, Cost, Handler, ServerMethod
+from twistedkv.quotas.accounts import Account, Limit, WatchCount, limits_from
 from twistedkv.state.apply import Applier
 from twistedkv.state.auth.store import ROOT
 from twistedkv.storage.mvcc.chunks import LEASE, WIDTH

@@ -14,8 +14,6 @@ from typing import Final, NamedTuple
 
 from twisted.logger import Logger
 
-from twistedkv.api.quotas.growth import NOTHING, Growth, Size, puts_in, size_of_range
-from twistedkv.api.quotas.inflight import InFlight, Puts, Reservation, WriteWaiter
 from twistedkv.errors import KVError, QuotaExceededError
 from twistedkv.gocompat.sizes import size_text
 from twistedkv.gocompat.words import quote
@@ -23,6 +21,8 @@ from twistedkv.pb.keys import prefix_range
 from twistedkv.pb.quotas_pb2 import Quota, Use
 from twistedkv.pb.rpc_pb2 import PutRequest
 from twistedkv.protocols.rpc import Call
+from twistedkv.quotas.growth import NOTHING, Growth, Size, puts_in, size_of_range
+from twistedkv.quotas.inflight import InFlight, Puts, Reservation, WriteWaiter
 from twistedkv.server.core.reads import ReadIndexQueue
 from twistedkv.state.apply import Applier
 from twistedkv.state.keyset import KeySet
