@@ -1,6 +1,6 @@
 """Who a client is, whether a member is shared by several, and a queue in which they take turns.
 
-Wherever work waits in a member, it waits in the line of its client. So a client that sends a thousand requests delays
+Wherever work waits in a member, it waits in the queue of its client. So a client that sends a thousand requests delays
 another client no more than one that sends one. A client that is alone gets the whole member.
 """
 
@@ -42,7 +42,7 @@ class Sender:
             self.user, self.client = user, client_of(user, None, "")
 
 
-class Crowd:
+class Contention:
     """Knows whether more than one client has used the member lately.
 
     Smaller portions of work make the waits shorter, but cost throughput. So they are only used while that helps
@@ -84,7 +84,7 @@ class FairQueue(Generic[T]):
     """
 
     def __init__(self) -> None:
-        self._lines: dict[Client, deque[T]] = {}  # of the clients in _new and _served; may be empty
+        self._queues: dict[Client, deque[T]] = {}  # of the clients in _new and _served; may be empty
         self._new: deque[Client] = deque()
         self._served: deque[Client] = deque()
         self._new_in_a_row = 0
@@ -95,22 +95,22 @@ class FairQueue(Generic[T]):
 
     def __iter__(self) -> Iterator[T]:
         """All items, client by client."""
-        for line in self._lines.values():
-            yield from line
+        for queue in self._queues.values():
+            yield from queue
 
     def waiting(self, client: Client) -> int:
         """How many items of ``client`` wait."""
-        line = self._lines.get(client)
-        return 0 if line is None else len(line)
+        queue = self._queues.get(client)
+        return 0 if queue is None else len(queue)
 
     def append(self, client: Client, item: T) -> None:
-        """Put ``item`` at the end of the client's line."""
-        self._line(client).append(item)
+        """Put ``item`` at the end of the client's queue."""
+        self._queue(client).append(item)
         self._count += 1
 
     def appendleft(self, client: Client, item: T) -> None:
-        """Put ``item`` at the front of the client's line."""
-        self._line(client).appendleft(item)
+        """Put ``item`` at the front of the client's queue."""
+        self._queue(client).appendleft(item)
         self._count += 1
 
     def popleft(self) -> T:
@@ -122,18 +122,18 @@ class FairQueue(Generic[T]):
         while True:
             takes_new = bool(self._new) and (self._new_in_a_row < NEW_IN_A_ROW or not self._served)
             client = self._new.popleft() if takes_new else self._served.popleft()
-            line = self._lines[client]
-            if line:
+            queue = self._queues[client]
+            if queue:
                 break
-            del self._lines[client]
+            del self._queues[client]
         self._new_in_a_row = self._new_in_a_row + 1 if takes_new else 0
         self._served.append(client)
         self._count -= 1
-        return line.popleft()
+        return queue.popleft()
 
-    def _line(self, client: Client) -> deque[T]:
-        line = self._lines.get(client)
-        if line is None:
-            line = self._lines[client] = deque()
+    def _queue(self, client: Client) -> deque[T]:
+        queue = self._queues.get(client)
+        if queue is None:
+            queue = self._queues[client] = deque()
             self._new.append(client)
-        return line
+        return queue

@@ -13,7 +13,7 @@ from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.python.failure import Failure
 
 from twistedkv.errors import StoppedError
-from twistedkv.fairness import MEMBER, Client, Crowd, FairQueue
+from twistedkv.fairness import MEMBER, Client, Contention, FairQueue
 from twistedkv.slices import SLICE, SliceSize, Steps
 
 T = TypeVar("T")
@@ -42,7 +42,7 @@ class Slicer:
         size: the size that the work should give its slices.
         budget_s: with 0, each turn has one slice.
         pause_s: between two turns with slices. Simulations set it, so that other things happen in between.
-        crowd: all slicers of a member have the same.
+        contention: all slicers of a member have the same.
         shared_budget_s: applies while the member is shared, if it is less than ``budget_s``.
     """
 
@@ -51,7 +51,7 @@ class Slicer:
     budget_s: float = BUDGET_S
     pause_s: float = 0.0
     timer: Callable[[], float] = perf_counter
-    crowd: Crowd = field(default_factory=lambda: Crowd(perf_counter))
+    contention: Contention = field(default_factory=lambda: Contention(perf_counter))
     shared_budget_s: float = SHARED_BUDGET_S
 
     def __post_init__(self) -> None:
@@ -104,7 +104,7 @@ class Slicer:
 
     def _run(self) -> None:
         self._running = True
-        budget_s = min(self.budget_s, self.shared_budget_s) if self.crowd.is_shared else self.budget_s
+        budget_s = min(self.budget_s, self.shared_budget_s) if self.contention.is_shared else self.budget_s
         try:
             while self._queue and (self._stopped or self._next_turn is None or self._spent_s < budget_s):
                 if self._next_turn is None and not self._stopped:

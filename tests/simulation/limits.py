@@ -14,7 +14,7 @@ from twistedkv.protocols.sockets import loopback
 from twistedkv.raft import state as raft
 from twistedkv.server.backup import backlog as shipping_backlog
 from twistedkv.server.backup import shipping
-from twistedkv.server.core import lines, proposals, readmemory
+from twistedkv.server.core import proposals, readmemory, writequeues
 from twistedkv.server.persistence import database
 from twistedkv.server.tasks import scrub
 from twistedkv.server.watch import backlog as watch_backlog
@@ -51,9 +51,9 @@ def lowered_limits() -> MonkeyPatcher:
         (database, "BACKLOG_ROWS", 60),
         (history, "MAX_HISTORY_BYTES", 8_000),
         # Clients take turns as soon as two writes are under way.
-        (lines, "SHARED_LOG_BYTES", 8_000),
-        (lines, "SMALL_BYTES", 4_500),
-        (lines, "MAX_HELD_BYTES", 30_000),
+        (writequeues, "SHARED_LOG_BYTES", 8_000),
+        (writequeues, "SMALL_BYTES", 4_500),
+        (writequeues, "MAX_HELD_BYTES", 30_000),
         (reader, "CLIENT_QUERIES", 1),
         # Background work.
         (shipping_backlog, "MAX_BYTES", 60_000),

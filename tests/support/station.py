@@ -23,7 +23,7 @@ from zope.interface import implementer
 
 from tests.support.workers import InlineWorker
 from twistedkv.config.load import load_config
-from twistedkv.fairness import Crowd
+from twistedkv.fairness import Contention
 from twistedkv.pb.etcdserver_pb2 import Request
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.pb.rpc_pb2 import PutRequest, PutResponse
@@ -249,7 +249,7 @@ class Station:
             self.failures.append,
             self.clock.seconds,
             self.clock.seconds,
-            Slicer(self.clock, timer=self.clock.seconds, crowd=Crowd(self.clock.seconds), **self.slicing),
+            Slicer(self.clock, timer=self.clock.seconds, contention=Contention(self.clock.seconds), **self.slicing),
             Random(f"{self.directory} {self.clock.seconds()}"),  # differs between members and between starts
         )
         self.member = build_member(

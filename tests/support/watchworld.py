@@ -12,7 +12,7 @@ from twisted.internet.defer import Deferred, fail, succeed
 from twisted.internet.task import Clock
 from twisted.python.failure import Failure
 
-from twistedkv.fairness import Client, Crowd
+from twistedkv.fairness import Client, Contention
 from twistedkv.pb.encode import HeaderEncoder
 from twistedkv.pb.kv_pb2 import Event, KeyValue
 from twistedkv.pb.rpc_pb2 import WatchCreateRequest, WatchResponse
@@ -132,7 +132,11 @@ class WatchWorld:
         self.database = DelayedDatabase(self)
         self.turn_s = 2.0**-20 if slice_size else 0.0
         slicer = Slicer(
-            self.clock, slice_size or SLICE, 0 if slice_size else inf, self.turn_s, crowd=Crowd(self.clock.seconds)
+            self.clock,
+            slice_size or SLICE,
+            0 if slice_size else inf,
+            self.turn_s,
+            contention=Contention(self.clock.seconds),
         )
         self.failures: list[Failure] = []
         delivery = Delivery(

@@ -5,7 +5,7 @@ from random import Random
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from twistedkv.fairness import MEMBER, NEW_IN_A_ROW, SHARED_FOR_S, Crowd, FairQueue, client_of
+from twistedkv.fairness import MEMBER, NEW_IN_A_ROW, SHARED_FOR_S, Contention, FairQueue, client_of
 
 
 def queue_of(*items):
@@ -31,24 +31,24 @@ class ClientTests(SynchronousTestCase):
         self.assertEqual(len(clients | {MEMBER}), 5)
 
 
-class CrowdTests(SynchronousTestCase):
+class ContentionTests(SynchronousTestCase):
     def setUp(self):
         self.clock = Clock()
-        self.crowd = Crowd(self.clock.seconds)
+        self.contention = Contention(self.clock.seconds)
 
     def test_one_client_is_alone(self):
         for client in ("a", MEMBER, "a"):
-            self.crowd.note(client)
-        self.assertFalse(self.crowd.is_shared)
+            self.contention.note(client)
+        self.assertFalse(self.contention.is_shared)
 
     def test_a_second_client_shares_the_member_for_a_while(self):
-        self.crowd.note("a")
-        self.crowd.note("b")
+        self.contention.note("a")
+        self.contention.note("b")
         self.clock.advance(SHARED_FOR_S - 0.1)
-        self.crowd.note("b")
-        self.assertTrue(self.crowd.is_shared)
+        self.contention.note("b")
+        self.assertTrue(self.contention.is_shared)
         self.clock.advance(0.2)
-        self.assertEqual([self.crowd.is_shared, self.crowd.was_shared], [False, False])
+        self.assertEqual([self.contention.is_shared, self.contention.was_shared], [False, False])
 
 
 class FairQueueTests(SynchronousTestCase):

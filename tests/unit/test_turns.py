@@ -59,8 +59,8 @@ class SlicerTests(SynchronousTestCase):
 
     def test_turns_are_shorter_while_the_member_is_shared(self):
         self.slicer.shared_budget_s = 1
-        self.slicer.crowd.note("quiet")
-        self.slicer.crowd.note("noisy")
+        self.slicer.contention.note("quiet")
+        self.slicer.contention.note("noisy")
         self.slicer.run(self.work("n", 5), "noisy")
         self.assertEqual(self.done, ["n"])
 

@@ -24,7 +24,7 @@ from twisted.python.threadpool import ThreadPool
 from twistedkv.app.freeports import check_ports
 from twistedkv.config.addresses import address_towards, own_addresses
 from twistedkv.config.options import Config
-from twistedkv.fairness import Crowd
+from twistedkv.fairness import Contention
 from twistedkv.raft.config import RaftConfig
 from twistedkv.reactor import Reactor
 from twistedkv.server.persistence.worker import StorageWorker
@@ -59,13 +59,13 @@ class Platform:
 
     Attributes:
         random: for IDs and for the timing of elections. Keys, nonces and tokens do not come from here.
-        crowd: knows whether several clients use the member.
+        contention: knows whether several clients use the member.
     """
 
     def __init__(self, reactor: Reactor) -> None:
         self.reactor = reactor
         self.random: Random = SystemRandom()
-        self.crowd = Crowd(self.monotonic_s)
+        self.contention = Contention(self.monotonic_s)
 
     # --- clocks --------------------------------------------------------------------------------------
 
@@ -89,7 +89,7 @@ class Platform:
 
     def new_slicer(self) -> Slicer:
         """Runs large work in slices on the reactor's thread."""
-        return Slicer(self.reactor, crowd=self.crowd)
+        return Slicer(self.reactor, contention=self.contention)
 
     # --- storage -------------------------------------------------------------------------------------
 

@@ -84,7 +84,7 @@ class AcceptedConnection(Protocol):
         self._port = port
         self._client = client  # None: as the transport says
         self._write_batch = port.write_batch
-        self._crowd = port.write_batch.slicer.crowd
+        self._contention = port.write_batch.slicer.contention
         self._timers = port.timers
         self._seconds = port.reactor.seconds
         self._opening = b""  # first bytes, until the protocol is known
@@ -110,8 +110,8 @@ class AcceptedConnection(Protocol):
             with self._write_batch:
                 grpc.receive(data, self._seconds())
                 self._write_batch.mark(self)
-            if self.sender.client != self._crowd.last:
-                self._crowd.note(self.sender.client)
+            if self.sender.client != self._contention.last:
+                self._contention.note(self.sender.client)
             if not grpc.idle:
                 self._timers.watch_deadlines()
                 if grpc.request_bytes > UNCOUNTED_BYTES:
@@ -124,8 +124,8 @@ class AcceptedConnection(Protocol):
         elif self._http1 is not None:
             with self._write_batch:
                 self._http1.dataReceived(data)
-            if self.sender.client != self._crowd.last and self._port.is_for_clients:
-                self._crowd.note(self.sender.client)
+            if self.sender.client != self._contention.last and self._port.is_for_clients:
+                self._contention.note(self.sender.client)
             if self._http1.request_bytes > UNCOUNTED_BYTES:
                 self._port.request_memory.count(self)
         else:

@@ -60,7 +60,7 @@ class UserLimits:
         self._accounts: dict[str, Account] = {}  # only of users who exist, which limits their number
         self._current: dict[str, Account] = {}  # those whose limits were set since quotas or users last changed
         # Certificates can have names that are not users. Those may only grant leases, and share the default limits.
-        self._strangers = Account("", self.monotonic_s)
+        self._unknown_users = Account("", self.monotonic_s)
         self._deleted = Use()  # the refusals and warnings of users who no longer exist
 
     def start(self) -> None:
@@ -93,7 +93,7 @@ class UserLimits:
 
     def totals(self) -> Use:
         """The requests that were refused and warned, also those of users who no longer exist."""
-        counted: tuple[Account | Use, ...] = (*self._accounts.values(), self._strangers, self._deleted)
+        counted: tuple[Account | Use, ...] = (*self._accounts.values(), self._unknown_users, self._deleted)
         return Use(refused=sum(each.refused for each in counted), warned=sum(each.warned for each in counted))
 
     def names(self) -> list[str]:
@@ -124,7 +124,7 @@ class UserLimits:
         account = self._current.get(user)
         if account is None:
             if self.applier.auth.find(user) is None:
-                account = self._strangers
+                account = self._unknown_users
             else:
                 account = self._accounts.get(user) or Account(user, self.monotonic_s)
                 self._current[user] = self._accounts[user] = account

@@ -28,7 +28,6 @@ from twistedkv.server.core.forwarded import ForwardedProposals
 from twistedkv.server.core.installer import SnapshotInstaller
 from twistedkv.server.core.leaseclock import LeaseClock
 from twistedkv.server.core.lifecycle import Lifecycle
-from twistedkv.server.core.lines import WriteLines
 from twistedkv.server.core.proposals import Proposals, Proposer
 from twistedkv.server.core.raftdriver import RaftDriver
 from twistedkv.server.core.reactions import Reactions
@@ -36,6 +35,7 @@ from twistedkv.server.core.readmemory import ReadMemory
 from twistedkv.server.core.reads import ReadIndexQueue
 from twistedkv.server.core.replication import Replication
 from twistedkv.server.core.watchdog import Watchdog
+from twistedkv.server.core.writequeues import WriteQueues
 from twistedkv.server.ids import RequestIds, owner_records
 from twistedkv.server.member import Member
 from twistedkv.server.parts import Cluster, Host, MemberWAL, Requests
@@ -194,7 +194,7 @@ def build_member(
         life=life,
     )
     life.at_end += [
-        requests.proposer.lines.stop,
+        requests.proposer.write_queues.stop,
         reactions.stop,
         raft_driver.stop,
         apply_queue.stop,
@@ -353,16 +353,16 @@ def _build_requests(
         wake=life.wake,
         v2_refusal=cluster.guard.refusal,
     )
-    lines = WriteLines(
-        crowd=host.slicer.crowd,
+    write_queues = WriteQueues(
+        contention=host.slicer.contention,
         waiting=waiting,
-        is_making_room=state.database.is_making_room,
+        is_backlog_high=state.database.is_backlog_high,
         clock=reactor,
         timeout_s=timeout_s,
     )
     proposer = Proposer(
         proposals=proposals,
-        lines=lines,
+        write_queues=write_queues,
         raft_log=node.log,
         applier=applier,
         sweeper=state.sweeper,

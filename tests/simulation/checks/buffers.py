@@ -10,7 +10,7 @@ from tests.simulation.limits import MESSAGE_BYTES
 from twistedkv.api.rest.watching import polls
 from twistedkv.raft import state as raft
 from twistedkv.raft.log import payload_bytes
-from twistedkv.server.core import lines, proposals, readmemory
+from twistedkv.server.core import proposals, readmemory, writequeues
 from twistedkv.server.member import Member
 from twistedkv.server.persistence import database
 from twistedkv.server.watch import backlog as watch_backlog
@@ -54,7 +54,7 @@ def _buffers(process: Any, member: Member) -> Iterator[_Buffer]:
     nodes = [node for event in applier.v2.hub.history.events for node in (event.node, event.previous) if node]
     yield _Buffer("v2 events", sum(len(node.value or "") for node in nodes), history.MAX_HISTORY_BYTES)
 
-    yield _Buffer("writes in line", member.requests.proposer.lines.held_bytes, lines.MAX_HELD_BYTES)
+    yield _Buffer("queued writes", member.requests.proposer.write_queues.held_bytes, writequeues.MAX_HELD_BYTES)
 
     yield _Buffer("small reads", memory.small.held_bytes, readmemory.SMALL_READS_BYTES)
     yield _Buffer("large reads", memory.large.held_bytes, readmemory.LARGE_READS_BYTES)

@@ -81,7 +81,7 @@ class SimulatedPlatform(Platform):
 
     def new_slicer(self) -> Slicer:
         size = SliceSize(items=self.random.choice([1, 2, 5]), bytes=200)
-        return Slicer(self.reactor, size, budget_s=0, pause_s=0.001, crowd=self.crowd)
+        return Slicer(self.reactor, size, budget_s=0, pause_s=0.001, contention=self.contention)
 
     # --- storage -------------------------------------------------------------------------------------
 

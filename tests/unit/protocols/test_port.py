@@ -49,20 +49,20 @@ class OpeningTests(PortCase):
 
     def test_a_second_client_shares_the_member(self) -> None:
         """More connections of the same client do not, whichever protocol they use."""
-        crowd = self.write_batch.slicer.crowd
+        contention = self.write_batch.slicer.contention
         self.say(self.connect(), PREFACE)
         self.say(self.connect(), b"GET / HTTP/1.1\r\n\r\n")
-        self.assertFalse(crowd.is_shared)
+        self.assertFalse(contention.is_shared)
         wire = self.connect()
         self.say(wire, PREFACE)
         self.grpc[-1].peer.sender.identify("ann")
         self.say(wire, b"frames")
-        self.assertTrue(crowd.is_shared)
+        self.assertTrue(contention.is_shared)
 
     def test_members_are_no_clients(self) -> None:
         self.port = HTTPPort(self.reactor, None, self.make_http1, self.write_batch)
         self.say(self.connect(), b"GET / HTTP/1.1\r\n\r\n")
-        self.assertEqual(self.write_batch.slicer.crowd.last, MEMBER)
+        self.assertEqual(self.write_batch.slicer.contention.last, MEMBER)
 
     def test_preface_may_be_cut_anywhere(self) -> None:
         """Both protocols are detected even if the first bytes arrive in pieces."""

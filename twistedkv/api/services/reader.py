@@ -21,7 +21,7 @@ from twisted.python.failure import Failure
 
 from twistedkv.api.access import Identify
 from twistedkv.errors import CompactedError, NoDatabaseError
-from twistedkv.fairness import Client, Crowd, FairQueue
+from twistedkv.fairness import Client, Contention, FairQueue
 from twistedkv.pb.rpc_pb2 import RangeRequest
 from twistedkv.protocols.rpc import Call
 from twistedkv.server.core.readmemory import ReadMemory, Reservation
@@ -61,7 +61,7 @@ class Reader:
 
     def __post_init__(self) -> None:
         self._lookups = _Lookups(self.database)
-        self._scans = _Scans(self.database, self.slicer.crowd)
+        self._scans = _Scans(self.database, self.slicer.contention)
 
     def check(self, call: Call, ranges: Sequence[RangeRequest]) -> None:
         """Raise a KVError unless the caller may read these ranges now. Read them before anything else can run."""
@@ -137,15 +137,15 @@ class _Queries:
 class _Scans:
     """Runs the long queries of all reads. The storage thread takes calls in order, so a client may only send it few."""
 
-    def __init__(self, database: MemberDatabase, crowd: Crowd) -> None:
+    def __init__(self, database: MemberDatabase, contention: Contention) -> None:
         self._database = database
-        self._crowd = crowd
+        self._contention = contention
         self._turns: dict[Client, DeferredSemaphore] = {}
 
     def ask(self, query: Query, client: Client) -> Deferred[Any]:
         """Fires with the result of the query. The Deferred can be cancelled."""
         # While the database takes no writes, a query that needs one would keep its turn from those that do not.
-        if not self._crowd.is_shared or self._database.needs_write(query):
+        if not self._contention.is_shared or self._database.needs_write(query):
             return _ask(self._database, query)
         turns = self._turns.setdefault(client, DeferredSemaphore(CLIENT_QUERIES))
 

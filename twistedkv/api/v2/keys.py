@@ -362,7 +362,7 @@ class _Write(NamedTuple):
 
     @property
     def client(self) -> Client:
-        """See :mod:`twistedkv.server.core.lines`."""
+        """See :mod:`twistedkv.server.core.writequeues`."""
         return self.peer.client
 
     def reply(self, event: V2Event) -> None:

@@ -92,7 +92,7 @@ class ClientPorts:
 
     def gateway(self, methods: MethodTable, observer: CallObserver) -> Gateway:
         """Create the JSON gateway for ``methods``, with the size limit that these ports have for gRPC."""
-        slicer = Slicer(self._reactor, crowd=self._write_batch.slicer.crowd)
+        slicer = Slicer(self._reactor, contention=self._write_batch.slicer.contention)
         return Gateway(methods, self._reactor, self._max_message_bytes, log_failure, observer, slicer)
 
     def serve(

@@ -12,7 +12,7 @@ The responses are sent together. If they were sent one by one, a client would wa
 the rest of the system call, especially in a virtual machine. ``MAX_HELD_S`` limits how long a response may wait.
 
 Many connections, or many requests on one of them, are served over several turns of the reactor. While several clients
-use the member, what is left after the first millisecond waits in the line of its client, and other clients are read
+use the member, what is left after the first millisecond waits in the queue of its client, and other clients are read
 meanwhile.
 """
 
@@ -71,16 +71,16 @@ class Poller:
 
     def __init__(self, reactor: IReactorFDSet, write_batch: WriteBatch, *, takes_turns: bool = False) -> None:
         self._takes_turns = takes_turns
-        self._crowd = write_batch.slicer.crowd
+        self._contention = write_batch.slicer.contention
         self._reactor = reactor
         self._write_batch = write_batch
         self._epoll: Any = None  # a select.epoll, which does not exist on every platform
         self._connections: dict[int, Pollable] = {}
         self._ready: deque[tuple[int, int]] = deque()  # descriptors that were polled, but not read yet
         self._received: deque[tuple[int, Pollable, bytes]] = deque()  # read, but not delivered yet
-        self._lines: FairQueue[tuple[int, Pollable, bytes]] = FairQueue()  # the same, or no data if it is not read yet
-        self._in_line: set[Pollable] = set()  # must not be read again, or their data could get out of order
-        self._is_serving_lines = False
+        self._queues: FairQueue[tuple[int, Pollable, bytes]] = FairQueue()  # the same, or no data if it is not read yet
+        self._queued: set[Pollable] = set()  # must not be read again, or their data could get out of order
+        self._is_serving_queues = False
 
     def add(self, descriptor: int, connection: Pollable) -> None:
         """Start reading a connection; does nothing if it was already added.
@@ -129,13 +129,13 @@ class Poller:
         """Serve the connections that are readable, unless those of an earlier turn are not served yet."""
         if self._ready or self._received:
             return
-        if self._lines:
-            self._poll_beside_lines()
+        if self._queues:
+            self._poll_beside_queues()
         else:
             self._ready += self._epoll.poll(0)
-        is_shared = self._crowd.was_shared and self._takes_turns and self._crowd.is_shared
+        is_shared = self._contention.was_shared and self._takes_turns and self._contention.is_shared
         # The more writes there are in a turn, the fewer syncs the log needs. A lone client need not pay for it.
-        polls = len(self._ready) > 1 and not self._lines
+        polls = len(self._ready) > 1 and not self._queues
         if self._serve(polls, SHARED_DELIVERED_BYTES if is_shared else DELIVERED_BYTES):
             return
         if is_shared:
@@ -207,54 +207,54 @@ class Poller:
 
     # While several clients use the member.
 
-    def _poll_beside_lines(self) -> None:
-        """Find the readable connections. Only those of clients with nothing in line are served at once."""
+    def _poll_beside_queues(self) -> None:
+        """Find the readable connections. Only those of clients with nothing queued are served at once."""
         for descriptor, events in self._epoll.poll(0):
             connection = self._connections.get(descriptor)
-            if connection is None or connection in self._in_line:
+            if connection is None or connection in self._queued:
                 continue
-            if self._lines.waiting(connection.sender.client):
-                self._join_line(descriptor, connection, b"")
+            if self._queues.waiting(connection.sender.client):
+                self._enqueue(descriptor, connection, b"")
             else:
                 self._ready.append((descriptor, events))
 
     def _postpone(self) -> None:
-        """Put all that is not served yet into the lines of its clients."""
+        """Put all that is not served yet into the queues of its clients."""
         while self._received:
-            self._join_line(*self._received.popleft())
+            self._enqueue(*self._received.popleft())
         while self._ready:
             descriptor, _ = self._ready.popleft()
             if descriptor in self._connections:
-                self._join_line(descriptor, self._connections[descriptor], b"")
-        if self._lines and not self._is_serving_lines:
-            self._is_serving_lines = True
-            self._run(self._serve_lines())
+                self._enqueue(descriptor, self._connections[descriptor], b"")
+        if self._queues and not self._is_serving_queues:
+            self._is_serving_queues = True
+            self._run(self._serve_queues())
 
-    def _join_line(self, descriptor: int, connection: Pollable, data: bytes) -> None:
-        self._in_line.add(connection)
-        self._lines.append(connection.sender.client, (descriptor, connection, data))
+    def _enqueue(self, descriptor: int, connection: Pollable, data: bytes) -> None:
+        self._queued.add(connection)
+        self._queues.append(connection.sender.client, (descriptor, connection, data))
 
-    def _serve_lines(self) -> Steps[None]:
+    def _serve_queues(self) -> Steps[None]:
         try:
-            while self._lines:
+            while self._queues:
                 yield  # first, because this turn has had its millisecond
                 with self._write_batch:
                     until_s = perf_counter() + MAX_HELD_S
-                    while self._lines and perf_counter() <= until_s:
+                    while self._queues and perf_counter() <= until_s:
                         self._serve_next()
         finally:
-            self._is_serving_lines = False
+            self._is_serving_queues = False
 
     def _serve_next(self) -> None:
         """Deliver a piece of data for the client whose turn it is."""
-        descriptor, connection, data = self._lines.popleft()
-        self._in_line.remove(connection)
+        descriptor, connection, data = self._queues.popleft()
+        self._queued.remove(connection)
         try:
             if not data and self._connections.get(descriptor) is connection:  # else it is paused or closed
                 data = connection.receive()
             if len(data) > SHARED_DELIVERED_BYTES:
-                self._in_line.add(connection)
-                self._lines.appendleft(
+                self._queued.add(connection)
+                self._queues.appendleft(
                     connection.sender.client, (descriptor, connection, data[SHARED_DELIVERED_BYTES:])
                 )
             if data:

@@ -43,7 +43,7 @@ from twistedkv.raft.messages import ProposalDropped, Role
 from twistedkv.raft.node import RaftNode
 from twistedkv.server.core.forwarded import HOLD_TIMEOUTS
 from twistedkv.server.core.lifecycle import Lifecycle
-from twistedkv.server.core.lines import WriteLines
+from twistedkv.server.core.writequeues import WriteQueues
 from twistedkv.server.metrics.metrics import Metrics
 from twistedkv.server.persistence.sizelimit import ALWAYS_FITS_BYTES, SizeLimit
 from twistedkv.server.persistence.sweeper import PhysicalCompaction, Sweeper
@@ -204,7 +204,7 @@ class Proposals:
         if self._leader_only:
             self._fail_leader_only()
         while self._has_v2 and self.node.leader and (refusal := self.v2_refusal()):
-            self._refuse_v2(refusal)  # which lets further writes leave their lines
+            self._refuse_v2(refusal)  # which lets further writes leave their queues
         try:
             while self.pending_bytes > MAX_BATCH_BYTES:
                 self._propose_oldest()
@@ -345,7 +345,7 @@ class Proposer:
     """Accepts requests, unless the member is stopped, overloaded or out of disk space."""
 
     proposals: Proposals
-    lines: WriteLines
+    write_queues: WriteQueues
     raft_log: RaftLog
     applier: Applier
     sweeper: Sweeper
@@ -361,9 +361,9 @@ class Proposer:
         decoded: PutRequest | Transaction | None = None,
     ) -> None:
         """Propose a request, in its client's turn; see :meth:`Proposals.add`."""
-        lines = self.lines
-        if (lines.crowd.was_shared or lines.held_bytes) and lines.takes(waiter):
-            lines.add(waiter, len(body), partial(self.propose, body, leading=leading, decoded=decoded))
+        queues = self.write_queues
+        if (queues.contention.was_shared or queues.held_bytes) and queues.takes(waiter):
+            queues.add(waiter, len(body), partial(self.propose, body, leading=leading, decoded=decoded))
         elif self._takes_more(waiter):
             self.proposals.add(body, waiter, leading=leading, decoded=decoded)
             self.life.wake()
@@ -384,9 +384,9 @@ class Proposer:
         self, fields: bytes, waiter: Waiter[Any], *, leading: bool = False, decoded: ValueSet | None = None
     ) -> None:
         """Propose a request of the v2 API; see :meth:`Proposals.add_v2`."""
-        lines = self.lines
-        if (lines.crowd.was_shared or lines.held_bytes) and lines.takes(waiter):
-            lines.add(waiter, len(fields), partial(self.propose_v2, fields, leading=leading, decoded=decoded))
+        queues = self.write_queues
+        if (queues.contention.was_shared or queues.held_bytes) and queues.takes(waiter):
+            queues.add(waiter, len(fields), partial(self.propose_v2, fields, leading=leading, decoded=decoded))
         elif self._takes_more(waiter):
             self.proposals.add_v2(fields, waiter, leading=leading, decoded=decoded)
             self.life.wake()

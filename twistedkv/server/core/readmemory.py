@@ -275,7 +275,7 @@ class ReadPool:
         self._queue.setdefault(connection.client, {})[connection] = None
         while self.waiting_bytes > WAITING_BYTES:
             # Not simply the new read, or one client could have those of all others refused.
-            of_client = max(self._queue.values(), key=lambda line: sum(each.waiting_bytes for each in line))
+            of_client = max(self._queue.values(), key=lambda queue: sum(each.waiting_bytes for each in queue))
             busiest = max(of_client, key=lambda each: each.waiting_bytes)
             error = RPCError(Code.RESOURCE_EXHAUSTED, "twistedkv: too many reads are waiting; send fewer at a time")
             self._refuse(next(reversed(busiest.waiting)), error)
@@ -287,15 +287,15 @@ class ReadPool:
         connection.waiting_bytes -= reservation.request_bytes
         self.waiting_bytes -= reservation.request_bytes
         if not connection.waiting:
-            line = self._queue[connection.client]
-            del line[connection]
-            if not line:
+            queue = self._queue[connection.client]
+            del queue[connection]
+            if not queue:
                 del self._queue[connection.client]
 
     def _in_turn(self) -> Iterator[_Connection]:
         """The connections with waiting reads; the first has the next turn."""
-        for line in self._queue.values():
-            yield from line
+        for queue in self._queue.values():
+            yield from queue
 
     def _refuse(self, reservation: Reservation, error: KVError) -> None:
         if reservation.phase is _Phase.WAITING and reservation.turn is not None:
@@ -331,8 +331,8 @@ class ReadPool:
                 continue
             if not self._has_room(reservation):
                 return False  # if later reads could overtake it, the largest ones would never begin
-            line = self._queue[connection.client] = self._queue.pop(connection.client)
-            line[connection] = line.pop(connection)
+            queue = self._queue[connection.client] = self._queue.pop(connection.client)
+            queue[connection] = queue.pop(connection)
             self._dequeue(reservation)
             self._begin(reservation)
             _wake(reservation)

@@ -119,7 +119,7 @@ class MemberDatabase:
         """Whether so many changes wait to be written that applying must pause."""
         return self._write_behind.backlog_rows > BACKLOG_ROWS or self.backlog_bytes > BACKLOG_BYTES
 
-    def is_making_room(self) -> bool:
+    def is_backlog_high(self) -> bool:
         """Whether the database is half as far :attr:`behind`. It is being written to then."""
         return self._write_behind.backlog_rows > BACKLOG_ROWS // 2 or self.backlog_bytes > BACKLOG_BYTES // 2
 

@@ -41,7 +41,7 @@ class Feed(Protocol):
     reactor: IReactorTime
     delivery: Delivery
     recent: RecentChanges
-    line: Client
+    client: Client
     synced_revision: int
     held_by: Lane | None
 
@@ -101,7 +101,7 @@ class Lane:
 
     def _start(self) -> None:
         self._timer, self._running = None, True
-        self._feed.delivery.start(self._run(), self._feed.line)
+        self._feed.delivery.start(self._run(), self._feed.client)
 
     def _run(self) -> Steps[None]:
         feed = self._feed

@@ -136,8 +136,8 @@ class Delivery:
         """Run one slice, send what it has collected, and measure how long that takes."""
         if self.stopped:
             return _DONE
-        began_s, crowd = monotonic(), self.slicer.crowd
-        self.budget.refill(_SHARED_DIVISOR if crowd.was_shared and crowd.is_shared else 1)
+        began_s, contention = monotonic(), self.slicer.contention
+        self.budget.refill(_SHARED_DIVISOR if contention.was_shared and contention.is_shared else 1)
         try:
             if error is not None:
                 return steps.throw(error)

@@ -82,7 +82,7 @@ class Feed:
 
     Args:
         recent: keeps recent changes; must be empty.
-        line: the client whose turns the feed's slices take.
+        client: the client whose turns the feed's slices take.
         is_urgent: whether the first slice of a delivery runs at once, even if that is before another client's turn.
 
     Attributes:
@@ -97,14 +97,14 @@ class Feed:
         history: History,
         reactor: IReactorTime,
         recent: RecentChanges,
-        line: Client,
+        client: Client,
         is_urgent: bool,
     ) -> None:
         self.store = subscriptions.store
         self.delivery = delivery
         self.reactor = reactor
         self.recent = recent
-        self.line = line
+        self.client = client
         self.pending = recent.pending  # not yet delivered to synced watches; the store appends to it
         self.synced_revision = self.store.revision
         self.held_by: Lane | None = None  # this lane is about to sync its watches, so no further batch is taken
@@ -220,7 +220,7 @@ class Feed:
 
     def _release(self, change_sets: list[ChangeSet]) -> None:
         if change_sets:
-            self.delivery.start(release(change_sets, self._budget, self._subscriptions.is_held), self.line)
+            self.delivery.start(release(change_sets, self._budget, self._subscriptions.is_held), self.client)
 
     # --- synced watches ----------------------------------------------------------------------------
 
@@ -231,10 +231,10 @@ class Feed:
                 self._skip_pending()
         elif self.pending or self._tasks or self._progress_due or self._missed:
             self._working = True
-            if self._is_urgent or not self.delivery.slicer.crowd.is_shared:
-                self.delivery.start_now(self._work(), self.line)
+            if self._is_urgent or not self.delivery.slicer.contention.is_shared:
+                self.delivery.start_now(self._work(), self.client)
             else:
-                self.delivery.start(self._work(), self.line)
+                self.delivery.start(self._work(), self.client)
 
     def restored(self) -> None:
         """See :meth:`twistedkv.server.watch.hub.WatchHub.restored`."""

@@ -31,7 +31,7 @@ PROGRESS_INTERVAL_S = 600.0  # between notices to watches that asked for them; e
 MAX_SHARED_WATCHES = 250  # a client with more leaves the shared feed, and returns with half as many
 MAX_SEPARATE_FEEDS = 8  # each feed matches every change; further clients with many watches share one more feed
 
-SHARED_LINE: Client = "clients with few watches"
+SHARED_CLIENT: Client = "clients with few watches"
 _OVERFLOW_LINE: Client = "further clients with many watches"
 _OBSERVATION_WATCHES = 5  # an observation counts as so many watches, because it wakes a request that reads keys
 
@@ -69,7 +69,7 @@ class WatchHub:
         self.streams = 0
         self.subscriptions = Subscriptions(self.store)
         self._history = History(self.database, self.delivery.budget)
-        self.shared = self._new_feed(SHARED_LINE)
+        self.shared = self._new_feed(SHARED_CLIENT)
         self._overflow = self._new_feed(_OVERFLOW_LINE)
         self._accounts: dict[Client, _Account] = {}  # of the clients that have watches
         self._with_own_feed: set[Client] = set()
@@ -232,15 +232,15 @@ class WatchHub:
             subscriber.move_to(feed)
         feed.dispatch()
 
-    def _new_feed(self, line: Client) -> Feed:
+    def _new_feed(self, client: Client) -> Feed:
         return Feed(
             subscriptions=self.subscriptions,
             delivery=self.delivery,
             history=self._history,
             reactor=self.reactor,
             recent=self.new_recent(),
-            line=line,
-            is_urgent=line == SHARED_LINE,
+            client=client,
+            is_urgent=client == SHARED_CLIENT,
         )
 
 

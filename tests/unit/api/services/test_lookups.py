@@ -60,7 +60,7 @@ class LookupTests(SynchronousTestCase):
     def read_as(self, user: str, request: pb.RangeRequest) -> RecordedCall:
         call = RecordedCall(self.member.methods["Range"], request.SerializeToString())
         call.peer = call.peer._replace(user=user)
-        self.member.member.host.slicer.crowd.note(call.client)
+        self.member.member.host.slicer.contention.note(call.client)
         return call.run()
 
     def test_clients_take_turns(self) -> None:
@@ -83,7 +83,7 @@ class LookupTests(SynchronousTestCase):
         self.member.store.index.evict()
         slicer = self.member.member.host.slicer
         slicer.shared_budget_s = 1e6
-        slicer.crowd.note("somebody")
+        slicer.contention.note("somebody")
         return pb.RangeRequest(key=b"a", range_end=b"z")
 
     def test_clients_take_turns_with_long_queries(self) -> None:
@@ -102,7 +102,7 @@ class LookupTests(SynchronousTestCase):
         self.member.clock.pump([SILENT_S / 2] * 3)
         self.assertEqual({type(call.error) for call in calls}, {NoDatabaseError})
         self.worker.release()
-        self.member.member.host.slicer.crowd.note("somebody")
+        self.member.member.host.slicer.contention.note("somebody")
         self.assertEqual(len(self.values([self.read_as("noisy", request)])), 3)
 
     def test_evicted_values(self) -> None:

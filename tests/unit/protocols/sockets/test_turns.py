@@ -10,7 +10,7 @@ from twisted.internet.testing import MemoryReactorClock
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.unit.protocols.sockets.polled import Told
-from twistedkv.fairness import Crowd, Sender
+from twistedkv.fairness import Contention, Sender
 from twistedkv.protocols.sockets import poller
 from twistedkv.protocols.sockets.poller import MAX_HELD_S, SHARED_DELIVERED_BYTES, Poller
 from twistedkv.protocols.sockets.writebatch import WriteBatch
@@ -22,10 +22,10 @@ class SharedCase(SynchronousTestCase):
 
     def setUp(self):
         self.reactor = MemoryReactorClock()
-        crowd = Crowd(lambda: 0.0)
-        crowd.note("quiet")
-        crowd.note("noisy")
-        self.write_batch = WriteBatch(self.reactor, Slicer(self.reactor, budget_s=0, pause_s=1, crowd=crowd))
+        contention = Contention(lambda: 0.0)
+        contention.note("quiet")
+        contention.note("noisy")
+        self.write_batch = WriteBatch(self.reactor, Slicer(self.reactor, budget_s=0, pause_s=1, contention=contention))
         self.served = []
 
 

@@ -8,7 +8,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.watchworld import StreamCall, WatchWorld, create, events_of
 from twistedkv.server.watch import hub
-from twistedkv.server.watch.hub import PROGRESS_INTERVAL_S, SHARED_LINE
+from twistedkv.server.watch.hub import PROGRESS_INTERVAL_S, SHARED_CLIENT
 from twistedkv.server.watch.stream import WatchStream
 from twistedkv.slices import SliceSize
 
@@ -46,7 +46,7 @@ class FeedTests(SynchronousTestCase):
         return turns
 
     def lines(self) -> list[str]:
-        return [feed.line for feed in self.world.hub.subscriptions.feeds if feed is not self.world.hub.shared]
+        return [feed.client for feed in self.world.hub.subscriptions.feeds if feed is not self.world.hub.shared]
 
     def assert_quiet_client_does_not_wait(self) -> None:
         for _ in range(3):
@@ -96,8 +96,8 @@ class FeedTests(SynchronousTestCase):
         """And a busy client's first slice then waits for its turn."""
         busy, _ = self.watch("busy", MANY)
         slicer = self.world.hub.delivery.slicer
-        slicer.crowd.note("busy")
-        slicer.crowd.note("quiet")
+        slicer.contention.note("busy")
+        slicer.contention.note("quiet")
         slicer.run(None for _ in range(1))
         self.world.write((b"k", b""))
         self.assertEqual(busy.unread, [])
@@ -188,7 +188,7 @@ class FeedTests(SynchronousTestCase):
             for _ in range(turns):
                 self.world.turn()
             for _ in range(100):
-                self.world.hub.delivery.slicer.run((None for _ in range(2)), SHARED_LINE)
+                self.world.hub.delivery.slicer.run((None for _ in range(2)), SHARED_CLIENT)
             for _ in range(FEW):
                 stream.create(create(b"other"))
             for _ in range(60):

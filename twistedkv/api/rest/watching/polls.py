@@ -35,7 +35,7 @@ from twistedkv.turns import Slicer
 MAX_POLL_BYTES: Final = 256 << 20  # of all waiting polls of a member; enough for about 75,000
 MAX_SHARED_POLLS: Final = 50  # of one client; its further polls take its own turns
 
-_SHARED_LINE: Final[Client] = "clients with few long polls"
+_SHARED_CLIENT: Final[Client] = "clients with few long polls"
 _POLL_BYTES: Final = 3000  # approximate memory of a poll with a watch and a request head of its own, without its key
 _COPIES: Final = 3  # of its key and its header fields
 _MAX_READS: Final = 500  # of woken polls at a time; one answer of the leader lets all of them go on in the same turn
@@ -62,13 +62,13 @@ class _Poll:
     count: WatchCount  # while it waits, it is a watch of its user
     auth_changes: int = 0  # how many there had been when its permission was last checked
     client: Client = ""  # known from its first wait on
-    line: Client = _SHARED_LINE  # whose turns it takes when it is woken
+    queue: Client = _SHARED_CLIENT  # whose turns it takes when it is woken
     group: _Group | None = None  # while it waits
 
 
 @dataclass(eq=False, slots=True)
 class _Group:
-    """The waiting polls with equal requests in one line."""
+    """The waiting polls with equal requests in one queue."""
 
     observation: Observation
     polls: dict[_Poll, None] = field(default_factory=dict)
@@ -83,19 +83,19 @@ class _Deadline:
 
 
 class _ReadTurns:
-    """A semaphore whose waiting lines take turns."""
+    """A semaphore whose waiting queues take turns."""
 
     def __init__(self, limit: int) -> None:
         self._free = limit
         self._waiting: FairQueue[Deferred[None]] = FairQueue()
 
-    def acquire(self, line: Client) -> Deferred[None]:
+    def acquire(self, queue: Client) -> Deferred[None]:
         turn: Deferred[None] = Deferred()
         if self._free:
             self._free -= 1
             turn.callback(None)
         else:
-            self._waiting.append(line, turn)
+            self._waiting.append(queue, turn)
         return turn
 
     def release(self) -> None:
@@ -126,7 +126,7 @@ class Polls:
 
     def __post_init__(self) -> None:
         self.waiting_bytes = 0
-        self._groups: dict[tuple[Request, Client], _Group] = {}  # by line, too; those whose watch has not fired
+        self._groups: dict[tuple[Request, Client], _Group] = {}  # by queue, too; those whose watch has not fired
         self._counts = Counter[Client]()  # of the waiting polls
         self._deadlines: dict[int, _Deadline] = {}  # by tick; together they have all waiting polls
         self._ended_tick = 0  # the last one whose timer has fired
@@ -179,7 +179,7 @@ class Polls:
 
     def _read_in_turn(self, poll: _Poll, others: Sequence[_Poll]) -> Steps[None]:
         """Begin to read for a poll that was woken. ``others`` are equal, and get its reading."""
-        yield self._turns.acquire(poll.line)
+        yield self._turns.acquire(poll.queue)
         poll.exchange.run(self._read_for_all(poll, others))
 
     async def _read_for_all(self, poll: _Poll, others: Sequence[_Poll]) -> Answer | None:
@@ -189,7 +189,7 @@ class Polls:
         finally:
             self._turns.release()
             if others:
-                self._run(self._share(reading, others), poll.line)
+                self._run(self._share(reading, others), poll.queue)
         if self._is_answered(poll, reading):
             return reading.answer
         return None if self._wait(poll, reading) else await self._read(poll)
@@ -240,11 +240,11 @@ class Polls:
         self.waiting_bytes += _size_of(poll)
         poll.client = client = poll.exchange.client
         self._counts[client] += 1
-        poll.line = line = client if self._counts[client] > MAX_SHARED_POLLS else _SHARED_LINE
-        group = self._groups.get((request, line))
+        poll.queue = queue = client if self._counts[client] > MAX_SHARED_POLLS else _SHARED_CLIENT
+        group = self._groups.get((request, queue))
         if group is None:
-            observation = self.hub.observe(*request.keys, 0, partial(self._changed, request, line), line)
-            group = self._groups[request, line] = _Group(observation)
+            observation = self.hub.observe(*request.keys, 0, partial(self._changed, request, queue), queue)
+            group = self._groups[request, queue] = _Group(observation)
         deadline = self._deadlines.get(poll.last_tick)
         if deadline is None:
             deadline = self._deadlines[poll.last_tick] = _Deadline(self._timer_for(poll.last_tick))
@@ -265,7 +265,7 @@ class Polls:
             del self._counts[poll.client]
         del group.polls[poll]
         if not group.polls and not group.observation.closed:
-            self._groups.pop((poll.request, poll.line)).observation.cancel()
+            self._groups.pop((poll.request, poll.queue)).observation.cancel()
         deadline = self._deadlines[poll.last_tick]
         del deadline.polls[poll]
         if not deadline.polls:
@@ -281,10 +281,10 @@ class Polls:
 
     # --- waking ------------------------------------------------------------------------------------
 
-    def _changed(self, request: Request, line: Client, revision: int, changes: object) -> None:
-        group = self._groups.pop((request, line))
+    def _changed(self, request: Request, queue: Client, revision: int, changes: object) -> None:
+        group = self._groups.pop((request, queue))
         group.observation.cancel()
-        self._run(self._read_again(list(group.polls)), line)
+        self._run(self._read_again(list(group.polls)), queue)
 
     def _time_is_up(self, tick: int) -> None:
         """The polls read once more, because only that shows that this member has missed no change."""
@@ -296,11 +296,11 @@ class Polls:
         self._wake(self._all())  # their reads are refused
 
     def _wake(self, polls: Iterable[_Poll]) -> None:
-        by_line: dict[Client, list[_Poll]] = {}
+        by_queue: dict[Client, list[_Poll]] = {}
         for poll in polls:
-            by_line.setdefault(poll.line, []).append(poll)
-        for line, woken in by_line.items():
-            self._run(self._read_again(woken), line)
+            by_queue.setdefault(poll.queue, []).append(poll)
+        for queue, woken in by_queue.items():
+            self._run(self._read_again(woken), queue)
 
     def _read_again(self, polls: list[_Poll]) -> Steps[None]:
         """Let one poll of each request read, for all of them."""
@@ -314,8 +314,8 @@ class Polls:
             for first, *others in by_request.values():
                 yield from self._read_in_turn(first, others)
 
-    def _run(self, steps: Steps[None], line: Client) -> None:
-        self.slicer.run(steps, line).addErrback(self._failed)
+    def _run(self, steps: Steps[None], queue: Client) -> None:
+        self.slicer.run(steps, queue).addErrback(self._failed)
 
     def _failed(self, failure: Failure) -> None:
         if failure.value is not None and not failure.check(StoppedError):

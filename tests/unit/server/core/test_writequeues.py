@@ -7,22 +7,22 @@ from twistedkv.fairness import SHARED_FOR_S
 from twistedkv.pb.etcdserver_pb2 import Request
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.pb.rpc_pb2 import PutRequest
-from twistedkv.server.core import lines
+from twistedkv.server.core import writequeues
 from twistedkv.server.persistence import database, writebehind
 
 LARGE = 500_000
 
 
-class WriteLinesTests(MemberCase):
+class WriteQueuesTests(MemberCase):
     def setUp(self):
         super().setUp()
         self.member = self.start()
         self.addCleanup(self.station.crash)
         self.proposer = self.member.requests.proposer
-        self.crowd = self.member.host.slicer.crowd
+        self.contention = self.member.host.slicer.contention
 
     def put(self, client, value_bytes=1):
-        self.crowd.note(client)
+        self.contention.note(client)
         result = RecordedResult()
         result.client = client
         request = InternalRaftRequest(put=PutRequest(key=client.encode(), value=bytes(value_bytes)))
@@ -30,8 +30,8 @@ class WriteLinesTests(MemberCase):
         return result
 
     def share(self):
-        self.crowd.note("quiet")
-        self.crowd.note("noisy")
+        self.contention.note("quiet")
+        self.contention.note("noisy")
 
     def settle(self):
         self.clock.pump([0.01] * 20)
@@ -59,7 +59,7 @@ class WriteLinesTests(MemberCase):
     def test_a_client_that_is_alone_waits_in_no_line(self):
         for _ in range(40):
             self.put("noisy", LARGE)
-        self.assertEqual(self.proposer.lines.held_bytes, 0)
+        self.assertEqual(self.proposer.write_queues.held_bytes, 0)
 
     def test_two_noisy_clients_get_equal_shares(self):
         self.share()
@@ -90,14 +90,14 @@ class WriteLinesTests(MemberCase):
         self.assert_in_order(noisy)
 
     def test_only_the_client_with_the_most_is_refused(self):
-        self.patch(lines, "MAX_HELD_BYTES", 5 * LARGE)
+        self.patch(writequeues, "MAX_HELD_BYTES", 5 * LARGE)
         self.share()
         noisy = [self.put("noisy", LARGE) for _ in range(30)]
         others = [self.put("other", LARGE) for _ in range(5)]
         self.settle()
         self.assertIsInstance(noisy[-1].error, TooManyRequestsError)
         self.assertEqual([each.error for each in others], [None] * 5)
-        self.assertEqual(self.proposer.lines.held_bytes, 0)
+        self.assertEqual(self.proposer.write_queues.held_bytes, 0)
 
     def test_the_line_empties_when_the_others_have_left(self):
         self.station.slow_disk()
@@ -105,10 +105,10 @@ class WriteLinesTests(MemberCase):
         for _ in range(40):
             self.put("noisy", LARGE)
         self.clock.advance(SHARED_FOR_S)
-        self.assertEqual(self.proposer.lines.held_bytes, 0)
+        self.assertEqual(self.proposer.write_queues.held_bytes, 0)
 
     def test_v2_writes_in_line_are_refused_like_the_others(self):
-        """Each refusal lets another write leave the line. That one must not get into the log unchecked."""
+        """Each refusal lets another write leave the queue. That one must not get into the log unchecked."""
         refusal = TooManyRequestsError()
         self.proposer.proposals.v2_refusal = lambda: refusal
         self.share()

@@ -1,7 +1,7 @@
 """Lets clients take turns with their writes while the log of a shared member is busy.
 
 Entries are applied in the order of the log, so a write waits for all that were proposed before it. Therefore a client
-may only have its share in the log, and its further writes wait here, in a line of its own. Only this member's clients
+may only have its share in the log, and its further writes wait here, in its own queue. Only this member's clients
 take turns here; the leader takes the proposals of other members as they come.
 """
 
@@ -15,12 +15,12 @@ from typing import Any, Final, NamedTuple
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
 
 from twistedkv.errors import RequestTimeoutError, StoppedError, TooManyRequestsError
-from twistedkv.fairness import MEMBER, Client, Crowd
+from twistedkv.fairness import MEMBER, Client, Contention
 from twistedkv.server.waiters import RequestWaiters, Waiter
 
-SHARED_LOG_BYTES = 2 << 20  # of writes that are proposed and not applied; the clients in line share this equally
+SHARED_LOG_BYTES = 2 << 20  # of writes that are proposed and not applied; clients that wait share this equally
 SMALL_BYTES = 64 << 10  # so much of a client is proposed at once, however busy the log and the database are
-MAX_HELD_BYTES = 128 << 20  # of all writes in line; above this, the client with the most is refused
+MAX_HELD_BYTES = 128 << 20  # of all queued writes; above this, the client with the most is refused
 
 _ENTRY_BYTES: Final = 4 << 10  # added to the size of each write: even an empty one takes as long as so many bytes
 _CHECK_S: Final = 0.01  # while writes wait, for timeouts and for room in the database
@@ -36,143 +36,143 @@ class _Write(NamedTuple):
 
 
 @dataclass(eq=False, slots=True)
-class _Line:
+class _Queue:
     client: Client
     writes: deque[_Write] = field(default_factory=deque)
     held_bytes: int = 0  # of these writes
-    proposed_bytes: int = 0  # of those that have left the line, and have no answer yet
+    proposed_bytes: int = 0  # of those that have left the queue, and have no answer yet
 
 
 @dataclass(kw_only=True, eq=False)
-class WriteLines:
+class WriteQueues:
     """The writes that wait for their client's turn.
 
     Args:
         waiting: the requests that are proposed.
-        is_making_room: whether the database is so far behind that more large writes would soon pause all of them.
-        timeout_s: for the wait in line.
+        is_backlog_high: whether the database is so far behind that more large writes would soon pause all of them.
+        timeout_s: for the wait in a queue.
     """
 
-    crowd: Crowd
+    contention: Contention
     waiting: RequestWaiters
-    is_making_room: Callable[[], bool]
+    is_backlog_high: Callable[[], bool]
     clock: IReactorTime
     timeout_s: float
 
     def __post_init__(self) -> None:
         self.held_bytes = 0
-        self._lines: dict[Client, _Line] = {}
+        self._queues: dict[Client, _Queue] = {}
         self._timer: IDelayedCall | None = None
         self._is_advancing = False
 
     def takes(self, waiter: Waiter[Any]) -> bool:
         """Whether the write of this waiter has to go through :meth:`add`. A member's own writes never do."""
-        return (bool(self._lines) or self._is_busy()) and client_waiting(waiter) != MEMBER
+        return (bool(self._queues) or self._is_busy()) and client_waiting(waiter) != MEMBER
 
     def add(self, waiter: Waiter[Any], size_bytes: int, propose: Propose) -> None:
         """Call ``propose`` with a waiter when it is the client's turn, perhaps at once, or fail ``waiter``."""
         client = client_waiting(waiter)
-        line = self._lines.get(client)
-        if line is None:
-            line = self._lines[client] = _Line(client)
+        queue = self._queues.get(client)
+        if queue is None:
+            queue = self._queues[client] = _Queue(client)
         write = _Write(propose, waiter, size_bytes + _ENTRY_BYTES, self.clock.seconds() + self.timeout_s)
-        line.writes.append(write)
-        self._count(line, write.size_bytes)
-        self._advance(line)
+        queue.writes.append(write)
+        self._count(queue, write.size_bytes)
+        self._advance(queue)
         while self.held_bytes > MAX_HELD_BYTES:
-            longest = max(self._lines.values(), key=lambda each: each.held_bytes)
+            longest = max(self._queues.values(), key=lambda each: each.held_bytes)
             self._refuse(longest, longest.writes.pop(), TooManyRequestsError())
 
     def stop(self) -> None:
         """Fail the writes that wait."""
-        for line in list(self._lines.values()):
-            while line.writes:
-                self._refuse(line, line.writes.pop(), StoppedError())
+        for queue in list(self._queues.values()):
+            while queue.writes:
+                self._refuse(queue, queue.writes.pop(), StoppedError())
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
 
-    def answered(self, line: _Line, size_bytes: int) -> None:
-        """A write that has left its line has an answer."""
-        line.proposed_bytes -= size_bytes
-        self._advance(line)
+    def answered(self, queue: _Queue, size_bytes: int) -> None:
+        """A write that has left its queue has an answer."""
+        queue.proposed_bytes -= size_bytes
+        self._advance(queue)
 
     def _is_busy(self) -> bool:
         log_bytes = self.waiting.size_bytes + len(self.waiting) * _ENTRY_BYTES
-        return (log_bytes > SHARED_LOG_BYTES or self.is_making_room()) and self.crowd.is_shared
+        return (log_bytes > SHARED_LOG_BYTES or self.is_backlog_high()) and self.contention.is_shared
 
-    def _advance(self, line: _Line) -> None:
+    def _advance(self, queue: _Queue) -> None:
         """Propose what the client may have in the log now."""
         if not self._is_advancing:  # a proposal that is refused at once leads here again
             self._is_advancing = True
             try:
-                while line.writes and self._has_turn(line):
-                    write = line.writes.popleft()
-                    self._count(line, -write.size_bytes)
-                    line.proposed_bytes += write.size_bytes
-                    write.propose(_Proposed(self, line, write))
+                while queue.writes and self._has_turn(queue):
+                    write = queue.writes.popleft()
+                    self._count(queue, -write.size_bytes)
+                    queue.proposed_bytes += write.size_bytes
+                    write.propose(_Proposed(self, queue, write))
             finally:
                 self._is_advancing = False
-        self._tidy(line)
+        self._schedule_or_remove(queue)
 
-    def _has_turn(self, line: _Line) -> bool:
-        if line.proposed_bytes + line.writes[0].size_bytes <= SMALL_BYTES or not self.crowd.is_shared:
+    def _has_turn(self, queue: _Queue) -> bool:
+        if queue.proposed_bytes + queue.writes[0].size_bytes <= SMALL_BYTES or not self.contention.is_shared:
             return True
-        return line.proposed_bytes * len(self._lines) < SHARED_LOG_BYTES and not self.is_making_room()
+        return queue.proposed_bytes * len(self._queues) < SHARED_LOG_BYTES and not self.is_backlog_high()
 
-    def _tidy(self, line: _Line) -> None:
-        if line.writes:
+    def _schedule_or_remove(self, queue: _Queue) -> None:
+        if queue.writes:
             if self._timer is None:
                 self._timer = self.clock.callLater(_CHECK_S, self._check)
-        elif not line.proposed_bytes and self._lines.get(line.client) is line:
-            del self._lines[line.client]
+        elif not queue.proposed_bytes and self._queues.get(queue.client) is queue:
+            del self._queues[queue.client]
 
     def _check(self) -> None:
         self._timer = None
         now_s = self.clock.seconds()
-        for line in list(self._lines.values()):
-            while line.writes and line.writes[0].deadline_s <= now_s:
-                self._refuse(line, line.writes.popleft(), RequestTimeoutError())
-            self._advance(line)
+        for queue in list(self._queues.values()):
+            while queue.writes and queue.writes[0].deadline_s <= now_s:
+                self._refuse(queue, queue.writes.popleft(), RequestTimeoutError())
+            self._advance(queue)
 
-    def _refuse(self, line: _Line, write: _Write, error: Exception) -> None:
-        self._count(line, -write.size_bytes)
-        if not line.writes:
-            self._tidy(line)
+    def _refuse(self, queue: _Queue, write: _Write, error: Exception) -> None:
+        self._count(queue, -write.size_bytes)
+        if not queue.writes:
+            self._schedule_or_remove(queue)
         write.waiter.fail(error)
 
-    def _count(self, line: _Line, size_bytes: int) -> None:
-        line.held_bytes += size_bytes
+    def _count(self, queue: _Queue, size_bytes: int) -> None:
+        queue.held_bytes += size_bytes
         self.held_bytes += size_bytes
 
 
 class _Proposed:
-    """Passes on the answer to a write, and gives its place in the log to the next one of its line.
+    """Passes on the answer to a write, and gives its place in the log to the next one of its queue.
 
-    It has no ``client``, so the write does not get in line again.
+    It has no ``client``, so the write does not get queued again.
     """
 
-    __slots__ = ("_line", "_lines", "_size_bytes", "_waiter")
+    __slots__ = ("_queue", "_queues", "_size_bytes", "_waiter")
 
-    def __init__(self, lines: WriteLines, line: _Line, write: _Write) -> None:
-        self._lines = lines
-        self._line = line
+    def __init__(self, queues: WriteQueues, queue: _Queue, write: _Write) -> None:
+        self._queues = queues
+        self._queue = queue
         self._waiter = write.waiter
         self._size_bytes = write.size_bytes
 
     def reply(self, result: Any, /) -> None:
-        self._lines.answered(self._line, self._size_bytes)
+        self._queues.answered(self._queue, self._size_bytes)
         self._waiter.reply(result)
 
     def reply_parts(self, parts: list[bytes]) -> None:
         if hasattr(self._waiter, "reply_parts"):
-            self._lines.answered(self._line, self._size_bytes)
+            self._queues.answered(self._queue, self._size_bytes)
             self._waiter.reply_parts(parts)
         else:
             self.reply(b"".join(parts))
 
     def fail(self, error: BaseException) -> None:
-        self._lines.answered(self._line, self._size_bytes)
+        self._queues.answered(self._queue, self._size_bytes)
         self._waiter.fail(error)
 
 
