@@ -28,8 +28,8 @@ COMPILE = build/lock/bin/uv pip compile --quiet --universal --python-version=3.1
 # The process tests of the CI gate: a few for each real component, the slow ones first. None may assert on a duration.
 COMPONENT_TESTS := \
 	$(addprefix tests.system.,cluster.test_bucket cluster.test_cluster api.test_openapi api.test_http_curl \
-		api.test_http_nginx cli.test_consul cli.test_haproxy cli.test_key_space cli.test_serve monitoring.test_alerts \
-		process.test_lifecycle process.test_released process.test_chart.RenderingTests) \
+		api.test_http_nginx api.test_tenants cli.test_consul cli.test_haproxy cli.test_key_space cli.test_serve \
+		monitoring.test_alerts process.test_lifecycle process.test_released process.test_chart.RenderingTests) \
 	$(addprefix tests.compat.,cluster.test_membership api.test_differential api.test_watch api.test_client_libraries \
 		tools.test_etcdctl v2.test_mixed) \
 	$(addprefix tests.postgresql.,test_standby test_backend test_dialect test_pooler test_released) \
@@ -191,6 +191,9 @@ bench-large: .venv/.dev etcd ## Compare large requests and stores with etcd; thr
 
 bench-cluster: .venv/.dev etcd ## Send the heavy requests to three members with a million keys, on etcd and on each storage.
 	$(PY) -m bench.large --rows=cluster --size=1 --results=build/cluster.jsonl
+
+bench-fairness: .venv/.dev etcd ## Compare a quiet client's latency beside a noisy one with etcd, in under five minutes.
+	$(PY) -m bench.neighbours
 
 bench-replicas: .venv/.dev ## Measure how much work two replicas take off a leader.
 	$(PY) -m bench.replicas

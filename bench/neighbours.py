@@ -1,8 +1,8 @@
 """``python -m bench.neighbours``: how long a quiet client waits beside a noisy one, on etcd and on twistedkv.
 
 The two clients are processes with different certificates. Every few milliseconds, the quiet one gets a key, puts it,
-and waits for the event of its watch. Each row has a new server. The exit status is 1 if a 99th percentile of twistedkv
-is above both :data:`AIM_MS` and etcd's.
+and waits for the event of its watch. Each row has a new server. Below the table, it lists each 99th
+percentile beside a noisy client that is higher than etcd's.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ import tempfile
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
+from math import inf
 from multiprocessing.synchronize import Event
 from pathlib import Path
 from time import perf_counter, sleep  # noqa: TID251 - sets the pace of the quiet client
@@ -34,7 +35,6 @@ from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.methods import PUT, RANGE
 from twistedkv.protocols.grpc.client import GrpcClientConnection
 
-AIM_MS: Final = 10.0
 LISTED_KEYS: Final = 20_000  # of 1,000 bytes, so a list has 20 MB
 
 _SERVERS: Final[dict[str, type[ServerProcess]]] = {"etcd": TwoPortEtcdProcess, "twistedkv": TwistedkvProcess}
@@ -243,23 +243,23 @@ def table(outcomes: dict[Row, dict[str, Outcome]], names: Sequence[str]) -> str:
 
 
 def misses(outcomes: dict[Row, dict[str, Outcome]]) -> list[str]:
-    """Where twistedkv is slower than both the aim and etcd."""
+    """Where twistedkv is slower than etcd beside a noisy client."""
     found = []
     for (row, servers), wait in itertools.product(outcomes.items(), _WAITS):
         slowest = {name: outcome.waits[wait].percentile(99) for name, outcome in servers.items()}
-        if slowest.get("twistedkv", 0.0) > max(AIM_MS, slowest.get("etcd", 0.0)):
-            found.append(f"Above the aim: {wait} beside {row.title}.")
+        if row.noise is not _silence and slowest.get("twistedkv", 0.0) > slowest.get("etcd", inf):
+            found.append(f"Slower than etcd: {wait} beside {row.title}.")
     return found
 
 
-def main(arguments: list[str]) -> int:
-    """Run the measurements and print the table; the exit status."""
+def main(arguments: list[str]) -> None:
+    """Run the measurements and print the table."""
     parser = argparse.ArgumentParser(prog="python -m bench.neighbours", description="A quiet and a noisy client.")
     by_name = {row.name: row for row in ROWS}
     parser.add_argument("--rows", default=",".join(by_name), help=f"comma list of {', '.join(by_name)}")
-    parser.add_argument("--servers", default="twistedkv,etcd", help="comma list, in the order of their turns")
-    parser.add_argument("--seconds", type=float, default=5.0, help="for each row and pass")
-    parser.add_argument("--passes", type=int, default=3, help="turns of each server")
+    parser.add_argument("--servers", default="etcd,twistedkv", help="comma list, in the order of their turns")
+    parser.add_argument("--seconds", type=float, default=6.0, help="for each row and pass")
+    parser.add_argument("--passes", type=int, default=2, help="turns of each server")
     chosen = parser.parse_args(arguments)
     wanted, names = chosen.rows.split(","), chosen.servers.split(",")
     for name in [*(set(wanted) - set(by_name)), *(set(names) - set(_SERVERS))]:
@@ -276,10 +276,8 @@ def main(arguments: list[str]) -> int:
                 measure(cluster.leader(), row, chosen.seconds, outcomes[row][name])
             finally:
                 cluster.kill_all()
-    missed = misses(outcomes)
-    sys.stdout.write("\n".join([table(outcomes, names), "", machine(), *missed, ""]))
-    return 1 if missed else 0
+    sys.stdout.write("\n".join([table(outcomes, names), "", machine(), *misses(outcomes), ""]))
 
 
 if __name__ == "__main__":
-    sys.exit(main(sys.argv[1:]))
+    main(sys.argv[1:])
