@@ -44,7 +44,7 @@ class ManySeedsTests(SeedsCase):
         worlds = self.simulate(range(scaled(15)), quotas=True, users=True, backups=True)
         expected = ("audit", "write refused", "lease refused", "rate refuses", "install", "restore")
         self.assertEqual([what for what in expected if not any(world.counts[what] for world in worlds)], [])
-        self.assertTrue(any(world.peak_bytes["writes in line"] for world in worlds))
+        self.assertTrue(any(world.peak_bytes["queued writes"] for world in worlds))
 
     def test_wrong_clocks(self) -> None:
         """Clocks that are wrong most of the time shut nobody out."""

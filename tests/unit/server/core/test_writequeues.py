@@ -107,7 +107,7 @@ class WriteQueuesTests(MemberCase):
         self.clock.advance(SHARED_FOR_S)
         self.assertEqual(self.proposer.write_queues.held_bytes, 0)
 
-    def test_v2_writes_in_line_are_refused_like_the_others(self):
+    def test_queued_v2_writes_are_refused_like_the_others(self):
         """Each refusal lets another write leave the queue. That one must not get into the log unchecked."""
         refusal = TooManyRequestsError()
         self.proposer.proposals.v2_refusal = lambda: refusal
@@ -119,7 +119,7 @@ class WriteQueuesTests(MemberCase):
         self.settle()
         self.assertEqual([each.error for each in results], [refusal] * 20)
 
-    def test_writes_in_line_time_out(self):
+    def test_queued_writes_time_out(self):
         self.station.slow_disk()
         self.share()
         noisy = [self.put("noisy", LARGE) for _ in range(40)]
@@ -128,7 +128,7 @@ class WriteQueuesTests(MemberCase):
             self.clock.advance(0.1)
         self.assertIsInstance(noisy[-1].error, RequestTimeoutError)
 
-    def test_writes_in_line_fail_when_the_member_stops(self):
+    def test_queued_writes_fail_when_the_member_stops(self):
         self.share()
         noisy = [self.put("noisy", LARGE) for _ in range(40)]
         self.stop(self.member)
