@@ -20,7 +20,7 @@ from twistedkv.cli.options import Settings
 from twistedkv.client.finding.target import lacks_certificates, own_certificates_now
 from twistedkv.client.transport.renewal import is_check_due
 from twistedkv.client.transport.retry import has_done_nothing
-from twistedkv.errors import Code, KVError
+from twistedkv.errors import Code, KVError, RateLimitedError
 from twistedkv.pb.methods import Method, Q, R
 
 if TYPE_CHECKING:
@@ -48,7 +48,7 @@ def ask(method: Method[Q, R], request: Q) -> R:
 def ask_first_server(method: Method[Q, R], request: Q) -> R | None:
     """Make a call without Twisted.
 
-    Returns None if that is not possible, or if the server does not answer and the call may be repeated.
+    Returns None if that is not possible, or if the call has failed and may be repeated.
 
     Raises:
         KVError: the server's refusal.
@@ -78,6 +78,8 @@ def _ask_directly(target: Target, method: Method[Q, R], request: Q, timeout_s: f
     with connection:
         try:
             return connection.unary(method, request, timeout_s, target.metadata)
+        except RateLimitedError:
+            return None  # a channel waits and repeats the call
         except KVError as error:
             harmless = method.repeatable or not connection.has_answered
             if has_done_nothing(error) or (error.code == Code.UNAVAILABLE and harmless):

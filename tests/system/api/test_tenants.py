@@ -7,6 +7,7 @@ from threading import Event
 
 from tests.support.console import PASSWORD, ConsoleCase
 from tests.support.httpapi import HTTPCase
+from tests.support.pki import issue_user_certificate
 from tests.support.servers.cluster import until
 from twistedkv.errors import Code
 from twistedkv.pb import rpc_pb2 as pb
@@ -49,7 +50,9 @@ class TenantTests(ConsoleCase, HTTPCase):
             "a request is refused", lambda: responses.append(curl.put("/kv/shop/3", b"")) or responses[-1].status > 299
         )
         self.assertEqual((responses[-1].problem, responses[-1].fields["Retry-After"]), ((429, "rate-limited"), "1"))
-        for _ in range(2):  # tkv waits and tries again
+        pair = issue_user_certificate(self.server.tls.ca.parent, "shop")
+        for _ in range(2):  # tkv waits and tries again, with either kind of login
+            self.run_command("put", "shop/3", "", ETCDCTL_CERT=str(pair.certificate), ETCDCTL_KEY=str(pair.key))
             self.tkv("--user", f"shop:{PASSWORD}", "put", "shop/3", "")
 
     def test_one_exceeds_its_limits(self):

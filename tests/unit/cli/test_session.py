@@ -11,7 +11,15 @@ from twistedkv.cli import session
 from twistedkv.cli.connections import oneshot as blocking
 from twistedkv.cli.failures import SignalError
 from twistedkv.cli.options import Settings
-from twistedkv.errors import Code, EmptyKeyError, KVError, NotForLearnerError, RPCError, TooManyRequestsError
+from twistedkv.errors import (
+    Code,
+    EmptyKeyError,
+    KVError,
+    NotForLearnerError,
+    RateLimitedError,
+    RPCError,
+    TooManyRequestsError,
+)
 from twistedkv.pb.methods import PUT, RANGE, Method
 from twistedkv.protocols.grpc.client import REFUSED
 
@@ -77,6 +85,10 @@ class AskTests(SynchronousTestCase):
         """A call that a server refused without any effect is repeated on the others, even a put."""
         for error in (NotForLearnerError(), TooManyRequestsError()):
             self.assertEqual(self.ask(error), "again")
+
+    def test_rate_limit(self) -> None:
+        """A call beyond the rate of a certificate's user goes to the channel, which waits and repeats it."""
+        self.assertEqual(self.ask(RateLimitedError("1 write a second")), "again")
 
     def test_user(self) -> None:
         """A user with a password needs a token first, which takes Twisted."""
