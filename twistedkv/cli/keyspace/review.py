@@ -18,7 +18,7 @@ from twistedkv.cli.options import cluster_options
 from twistedkv.cli.output import write_lines
 from twistedkv.cli.terminal import key_count, printable, progress, prompting
 from twistedkv.client.transport.channel import Channel
-from twistedkv.errors import KVError
+from twistedkv.errors import KVError, QuotaExceededError
 from twistedkv.keyspace.comparing import REPEATABLE_TXN
 from twistedkv.keyspace.plans.applying import Application, StoppedError, UncertainError
 from twistedkv.keyspace.plans.plan import Action, Change, Plan, Reason
@@ -27,6 +27,9 @@ from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.keys import prefix_range
 
 AGAIN: Final = "run the command again to see what would change now"
+_QUOTA_HINT: Final = (
+    "delete keys first, or have an administrator raise the limit with `tkv quota set`; then run the command again"
+)
 
 _LEASE_REASONS: Final = (Reason.LIVE_LEASE, Reason.HAD_LEASE)
 _SKIPPED: Final = {
@@ -164,6 +167,8 @@ class Review:
             raise CommandError(error.text, hint=AGAIN) from None
         except UncertainError:
             raise  # says how far the plan has got
+        except QuotaExceededError as error:  # repeating the command would not help
+            raise CommandError(f"stopped after {key_count(done())}: {error.text}", hint=_QUOTA_HINT) from None
         except (Exception, KeyboardInterrupt):
             if plan.count:  # also if none is done: the server may have applied a request that it has not answered
                 click.echo(f"Stopped after {key_count(done())}. Run the command again to continue.", err=True)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from tests.support.commands.changes import ChangeCase, Terminal
 from twistedkv.errors import KVError
+from twistedkv.pb.quotas_pb2 import Quota, SetQuotaRequest
 
 
 class RevertTests(ChangeCase):
@@ -153,3 +154,18 @@ class RevertTests(ChangeCase):
             with self.assertRaisesRegex(KVError, text):
                 self.run_command("revert", *arguments)
         self.assertEqual(self.data(), {"a": ("1", 0)})
+
+    def test_quota(self) -> None:
+        """A revert that a quota stops says how far it has got and what to do, and continues under a higher limit."""
+        for number in range(130):
+            past = self.put(f"a/{number:03}", "x")
+        for number in range(130):
+            self.delete(f"a/{number:03}")
+        self.member.answer("Quotas/Set", SetQuotaRequest(quota=Quota(prefix=b"a/", keys=129)))
+        revert = ("revert", "--prefix", "a/", f"--to={past}", "--yes")
+        error = self.refusal(*revert)
+        self.assertRegex(str(error), "128 keys.*129 keys")
+        self.assertIn("tkv quota set", error.hint)
+        self.member.answer("Quotas/Set", SetQuotaRequest(quota=Quota(prefix=b"a/", keys=130)))
+        self.tkv(*revert)
+        self.assertEqual(len(self.data()), 130)
