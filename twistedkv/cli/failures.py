@@ -83,7 +83,7 @@ def hint(text: str, settings: Settings) -> str:
     """What the user can do about an error whose text is or contains a known one, or ""."""
     name, colon, _ = settings.user.partition(":")
     if QuotaExceededError.text in text:
-        return "`tkv quota list` shows the use of each limit; an administrator can raise it with `tkv quota set`"
+        return "`tkv quota list` shows the limits that you may see; an administrator can raise one with `tkv quota set`"
     if RateLimitedError.text in text:
         return "`tkv quota list` shows your limits; with a longer --command-timeout, tkv waits longer for its turn"
     if "which have no quotas" in text:

@@ -51,8 +51,8 @@ class OtherMembers:
             raise _refusal(f"quotas need a later release of twistedkv on {_named(older)}; upgrade all members first")
         if silent:
             raise _refusal(
-                f"no answer from {_named(silent)}; all members must be running when the first quota is set, because "
-                "one of an earlier release could not return afterwards"
+                f"no answer from {_named(silent)}; to set the first quota, all members must be running, so that they "
+                "can confirm that their release supports quotas"
             )
 
     def notes(self) -> list[str]:

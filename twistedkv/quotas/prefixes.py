@@ -263,9 +263,12 @@ def _described(excess: _Excess) -> str:
     limit, field = excess.limit, excess.field
     text = size_text if Size._fields[field] == "size_bytes" else _keys_text
     in_flight = f", writes in progress add {text(excess.reserved)}," if excess.reserved else ","
+    # Sizes are rounded, which could hide the excess.
+    over = limit.counted[field] + excess.reserved + excess.added - limit.allowed[field]
+    too_much = f" ({text(over)} too much)" if text is size_text else ""
     return (
         f"the prefix {quote(limit.prefix)} is limited to {text(limit.allowed[field])}; "
-        f"it has {text(limit.counted[field])}{in_flight} and this write would add {text(excess.added)}"
+        f"it has {text(limit.counted[field])}{in_flight} and this write would add {text(excess.added)}{too_much}"
     )
 
 

@@ -1,8 +1,8 @@
 """What each user uses, and the checks of the users' limits.
 
 A request counts as one write or one read, whatever its size. Methods that are not listed here are never refused: those
-that keep or release something, logins, and those with which clients find a healthy member. The v2 API has users of its
-own, so it is neither counted nor limited.
+that keep or release something, logins, and Status and MemberList. The v2 API has users of its own, so it is neither
+counted nor limited.
 """
 
 from __future__ import annotations

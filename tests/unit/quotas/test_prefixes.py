@@ -133,7 +133,7 @@ class PutTests(PrefixCase):
         self.passes(put(b"a\n/1", 90_000), put(b"b/1"))
         error = self.error(put(b"a\n/2", 20_000))
         self.assertEqual(error.code, Code.RESOURCE_EXHAUSTED)
-        self.assertRegex(error.text, r'"a\\n/".*100 kB.*90 kB.*20 kB')
+        self.assertRegex(error.text, r'"a\\n/".*100 kB.*90 kB.*20 kB.*10 kB')
         self.assertRegex(self.error(put(b"b/2")).text, r'"b/".*1 key\b')
 
     def test_warn(self):

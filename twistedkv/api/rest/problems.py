@@ -161,7 +161,8 @@ def problem_of(error: KVError, *, is_change: bool) -> Problem:
     if explanation is not None:
         return Problem(*explanation)
     if isinstance(error, errors.RateLimitedError):
-        return Problem(Kind.RATE_LIMITED, f"The request was not carried out: {error.reason}. Try again in a moment.")
+        detail = f"The request was not carried out: {error.reason}. Try again in {error.retry_after_s:.2g} s."
+        return Problem(Kind.RATE_LIMITED, detail)
     if isinstance(error, errors.QuotaExceededError):
         detail = f"The request was not carried out: {error.reason}. An administrator changes limits with tkv quota set."
         return Problem(Kind.QUOTA_EXCEEDED, detail)

@@ -92,12 +92,13 @@ def _name(subject: Subject) -> str:
 def _row(subject: Subject, meter: Meter, *, is_first: bool) -> tuple[str, ...]:
     """The first row of a subject also has the counts of requests, which are for all its limits together."""
     limit = meter.amount_text(meter.limit or 0)
+    scope = " (all limits)" if len(subject.limited) > 1 else ""
     notes = [
         "only warns" if meter.only_warns else "",
         "default" if meter.is_default else "",
         f"at {printable(meter.member.encode())}" if meter.member else "",
-        f"{subject.refused:,} refused" if is_first and subject.refused else "",
-        f"{subject.warned:,} warned of" if is_first and subject.warned else "",
+        f"{subject.refused:,} refused{scope}" if is_first and subject.refused else "",
+        f"{subject.warned:,} warned{scope}" if is_first and subject.warned else "",
     ]
     used, share = ("", "") if subject.kind is Kind.EVERY_USER else (meter.amount_text(meter.used), _bar(meter))
     return _name(subject), meter.label, used, limit, share, ", ".join(filter(None, notes))

@@ -1,7 +1,7 @@
 """Lets calls that were refused for their user's rate try again, no faster than that rate.
 
 A server only says how long the user needs to earn one more request. If all refused calls came back after that time, all
-but one would be refused again. So they wait in a line, and leave it one by one.
+but one would be refused again. So they wait in a queue, and leave it one by one.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ _MAX_DOUBLINGS: Final = 20
 
 
 @dataclass(eq=False, slots=True)
-class _Line:
+class _Queue:
     """The calls that wait for one limit, oldest first."""
 
     interval_s: float
@@ -38,12 +38,12 @@ class Pacer:
 
     def __init__(self, clock: IReactorTime) -> None:
         self._clock = clock
-        self._lines: dict[str, _Line] = {}  # by the reason, which names the limit; none is empty
+        self._queues: dict[str, _Queue] = {}  # by the reason, which names the limit; none is empty
 
     async def wait(self, error: RateLimitedError, earlier_refusals: int, until_s: float) -> bool:
         """Wait for the turn of a refused call. Returns False at ``until_s`` if it has not come by then."""
         clock, interval_s = self._clock, max(error.retry_after_s, _SHORTEST_INTERVAL_S)
-        if earlier_refusals:  # other processes use the same limit, and no line has them all
+        if earlier_refusals:  # other processes use the same limit, and no queue has them all
             longest_s = min(interval_s * 2 ** min(earlier_refusals, _MAX_DOUBLINGS), _LONGEST_BACKOFF_S)
             await deferLater(clock, max(min(uniform(0, longest_s), until_s - clock.seconds()), 0))
         left_s = until_s - clock.seconds()
@@ -51,40 +51,40 @@ class Pacer:
             return False
         turn: Deferred[bool] = Deferred()
         timeout = clock.callLater(left_s, turn.callback, False) if left_s < inf else None
-        line = self._lines.get(error.reason)
-        if line is None:
-            line = self._lines[error.reason] = _Line(interval_s, clock.seconds() + _jittered(interval_s))
-            self._schedule(line)
-        line.turns[turn] = None
+        queue = self._queues.get(error.reason)
+        if queue is None:
+            queue = self._queues[error.reason] = _Queue(interval_s, clock.seconds() + _jittered(interval_s))
+            self._schedule(queue)
+        queue.turns[turn] = None
         try:
             return await turn
         finally:
             if timeout is not None and timeout.active():
                 timeout.cancel()
-            del line.turns[turn]
-            if not line.turns:
-                del self._lines[error.reason]
-                if line.timer is not None and line.timer.active():
-                    line.timer.cancel()
+            del queue.turns[turn]
+            if not queue.turns:
+                del self._queues[error.reason]
+                if queue.timer is not None and queue.timer.active():
+                    queue.timer.cancel()
 
     def release_all(self) -> None:
-        """Give all calls in the lines their turn now, because the channel was closed."""
-        for turn in [turn for line in self._lines.values() for turn in line.turns]:
+        """Give all calls in the queues their turn now, because the channel was closed."""
+        for turn in [turn for queue in self._queues.values() for turn in queue.turns]:
             if not turn.called:  # the caller of an earlier one may have cancelled it
                 turn.callback(True)
 
-    def _schedule(self, line: _Line) -> None:
-        line.timer = self._clock.callLater(max(line.due_s - self._clock.seconds(), 0), self._release, line)
+    def _schedule(self, queue: _Queue) -> None:
+        queue.timer = self._clock.callLater(max(queue.due_s - self._clock.seconds(), 0), self._release, queue)
 
-    def _release(self, line: _Line) -> None:
+    def _release(self, queue: _Queue) -> None:
         """Timers are late by more than a short interval, so several calls may be due. A server saves up one second."""
         now_s = self._clock.seconds()
-        line.due_s = min(max(line.due_s, now_s - max(1 - line.interval_s, 0)), now_s)
-        while line.turns and line.due_s <= now_s:
-            line.due_s += _jittered(line.interval_s)
-            next(iter(line.turns)).callback(True)
-        if line.turns:
-            self._schedule(line)
+        queue.due_s = min(max(queue.due_s, now_s - max(1 - queue.interval_s, 0)), now_s)
+        while queue.turns and queue.due_s <= now_s:
+            queue.due_s += _jittered(queue.interval_s)
+            next(iter(queue.turns)).callback(True)
+        if queue.turns:
+            self._schedule(queue)
 
 
 def _jittered(interval_s: float) -> float:
