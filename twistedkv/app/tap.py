@@ -19,7 +19,7 @@ def makeService(options: Options) -> IService:
     from twistedkv.app.process.logging import log_of_twistd  # imported late, so that --help is fast
     from twistedkv.app.process.service import make_service
 
-    twistd = options.parent
+    twistd = options.twistd
     if twistd is None:
         return make_service(options.config, reactor)
     daemon = not twistd["nodaemon"] and not twistd["debug"]

@@ -32,11 +32,16 @@ class MemberOptions(usage.Options):
     synopsis = "[options]"
     config: Config
 
+    @property
+    def twistd(self) -> usage.Options | None:
+        """The options of twistd, if it runs the member. Twisted's other runner, ``twist``, has no daemon options."""
+        return self.parent if self.parent is not None and "pidfile" in self.parent else None
+
     def parseOptions(self, options: Sequence[str] | None = None) -> None:
         """Read flags, environment and file. If they are invalid, print one line and exit with status 2."""
         arguments = list(sys.argv[1:] if options is None else options)
-        if self.parent is not None:
-            _settle_pid_file(self.parent)
+        if self.twistd is not None:
+            _settle_pid_file(self.twistd)
         if not _HELP.isdisjoint(arguments):
             self.opt_help()
         if not _VERSION.isdisjoint(arguments):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 import select
+import shutil
 import signal
 import socket
 import subprocess
@@ -15,6 +16,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import ROOT
 from tests.support.clients.programs import TWISTD, run
+from tests.support.servers.cluster import until
 from tests.support.servers.processes import HANG_S, free_ports
 from twistedkv.app.data.directory import DataDirectory
 
@@ -178,3 +180,24 @@ class HelpTests(_Case):
         tac = str(ROOT / "tap" / "twistedkv.tac")
         self.assert_refused(self.twistd("-noy", tac, TWISTEDKV_NAME="a,b"), "TWISTEDKV_NAME is 'a,b'")
         self.assert_refused(self.twistd("-noy", tac, TWISTEDKV_DATA_DIR="/dev/null/x"), "Not a directory")
+
+
+class OtherRunnerTests(_Case):
+    def test_twist(self) -> None:
+        """Twisted's other runner starts a member, too."""
+        code = "from twisted.application.twist._twist import Twist; Twist.main()"
+        command = [sys.executable, "-c", code, "twistedkv", f"--data-dir={self.data}", *self.urls()]
+        with (log := self.directory / "log").open("w") as file:
+            process = subprocess.Popen(command, env=self.environment(), stdout=file, stderr=file)
+        self.addCleanup(process.wait)
+        self.addCleanup(process.kill)
+        until("it has started", lambda: "has started" in log.read_text() or process.poll() is not None, HANG_S)
+        process.terminate()
+        self.assertEqual(process.wait(HANG_S), 0, log.read_text())
+        self.assertNotIn("Traceback", log.read_text())
+
+    def test_help_of_the_certificate_script(self) -> None:
+        """``certs/make.py --help`` creates nothing."""
+        script = shutil.copy(ROOT / "certs" / "make.py", self.directory)
+        subprocess.run([sys.executable, script, "--help"], env=self.environment(), capture_output=True, check=True)
+        self.assertEqual([each.name for each in self.directory.iterdir()], ["make.py"])
