@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
@@ -128,6 +129,11 @@ def _duration(name: str, text: str) -> GlobalOption:
 GLOBAL_OPTIONS: Final = (
     GlobalOption("--profile", metavar="NAME", help="Connection saved by `login`."),
     GlobalOption("--endpoints", type=CommaSeparated(), help="Server addresses, separated by commas."),
+    _flag(
+        "--auto-sync",
+        "Learn the other members from the member list, and fail over to them.  [default: unless --endpoints is set]",
+        can_be_off=True,
+    ),
     _file("--cacert", "CA certificate for verifying servers."),
     _file("--cert", "Client certificate."),
     _file("--key", "Private key of --cert."),
@@ -163,15 +169,34 @@ def print_settings(chosen: Settings) -> None:
         click.echo(f"ETCDCTL_{name.upper()}={_setting_text(name, getattr(chosen, name))}", err=True)
 
 
-def cluster_options(chosen: Settings) -> list[str]:
-    """The options that another command needs in order not to reach another cluster. They have no password."""
+def cluster_options(chosen: Settings, with_variables: bool = True) -> list[str]:
+    """The options that another command needs to reach the same cluster as the same user. They have no password.
+
+    Args:
+        with_variables: whether to include those that environment variables set, which the same shell does not need.
+            Such a user is never included, because the option would hide the password in the variable.
+    """
     values = {
         "profile": chosen.profile,
         "endpoints": _without_passwords(chosen.endpoints),
         "discovery_srv": chosen.discovery_srv,
         "discovery_srv_name": chosen.discovery_srv_name,
+        "cacert": chosen.cacert,
+        "cert": chosen.cert,
+        "key": chosen.key,
+        "user": chosen.user.partition(":")[0],
     }
-    return [f"--{name.replace('_', '-')}={value}" for name, value in values.items() if name in chosen.given]
+    return [
+        f"--{name.replace('_', '-')}={value}"
+        for name, value in values.items()
+        if name in chosen.given and ((with_variables and name != "user") or not _is_in_environment(name, value))
+    ]
+
+
+def _is_in_environment(name: str, value: str) -> bool:
+    texts = (os.environ.get(prefix + name.upper(), "") for prefix in PREFIXES)
+    text = next(filter(None, texts), "")
+    return value == (text.partition(":")[0] if name == "user" else text)
 
 
 def _without_passwords(endpoints: Iterable[str]) -> str:

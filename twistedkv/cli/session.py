@@ -9,6 +9,7 @@ from __future__ import annotations
 import signal
 import sys
 from collections.abc import Callable, Coroutine
+from contextlib import suppress
 from functools import partial, wraps
 from types import FrameType
 from typing import TYPE_CHECKING, Any, Concatenate, Final, ParamSpec, TypeVar, cast
@@ -18,12 +19,15 @@ from twistedkv.cli.connections.target import Target
 from twistedkv.cli.failures import SignalError
 from twistedkv.cli.options import Settings
 from twistedkv.client.finding.target import lacks_certificates, own_certificates_now
-from twistedkv.client.transport.renewal import is_check_due
+from twistedkv.client.transport.autosync import CLOSE_S
+from twistedkv.client.transport.renewal import RENEWAL_LOG, is_check_due
 from twistedkv.client.transport.retry import has_done_nothing
 from twistedkv.errors import Code, KVError, RateLimitedError
-from twistedkv.pb.methods import Method, Q, R
+from twistedkv.pb.methods import MEMBER_LIST, Method, Q, R
+from twistedkv.pb.rpc_pb2 import MemberListRequest
 
 if TYPE_CHECKING:
+    from twisted.logger import LogEvent
     from twisted.python.failure import Failure
 
     from twistedkv.client.transport.channel import Channel
@@ -69,7 +73,7 @@ def _ask_directly(target: Target, method: Method[Q, R], request: Q, timeout_s: f
     from twistedkv.cli.connections.oneshot import BlockingConnection
     from twistedkv.protocols.tls.contexts import CertificateError, client_context
 
-    endpoint = target.endpoints[0]
+    endpoint = target.known_endpoints[0]
     try:
         context = client_context(target.tls, verify=target.verify) if endpoint.secure else None
         connection = BlockingConnection(endpoint, context, min(_CONNECT_TIMEOUT_S, timeout_s))
@@ -77,7 +81,7 @@ def _ask_directly(target: Target, method: Method[Q, R], request: Q, timeout_s: f
         return None
     with connection:
         try:
-            return connection.unary(method, request, timeout_s, target.metadata)
+            response = connection.unary(method, request, timeout_s, target.metadata)
         except RateLimitedError:
             return None  # a channel waits and repeats the call
         except KVError as error:
@@ -85,6 +89,11 @@ def _ask_directly(target: Target, method: Method[Q, R], request: Q, timeout_s: f
             if has_done_nothing(error) or (error.code == Code.UNAVAILABLE and harmless):
                 return None
             raise
+        if target.members is not None and target.members.is_saved:
+            with suppress(KVError):  # the command's own call has succeeded
+                listed = connection.unary(MEMBER_LIST, MemberListRequest(), CLOSE_S, target.metadata)
+                target.members.update(target.endpoints, listed.members)
+        return response
 
 
 def process_reactor() -> Reactor:
@@ -99,11 +108,13 @@ def run_connected(work: Callable[[Channel], Coroutine[Any, Any, T]]) -> T:
 
     Ctrl-C cancels it: a CancelledError is raised where it waits, so it can clean up.
     """
-    from twisted.logger import globalLogBeginner, textFileLogObserver
+    from twisted.logger import globalLogBeginner, globalLogPublisher, textFileLogObserver
 
     chosen, reactor = settings(), process_reactor()
     if chosen.debug:
         globalLogBeginner.beginLoggingTo([textFileLogObserver(sys.stderr)], redirectStandardIO=False)
+    else:
+        globalLogPublisher.addObserver(_print_failed_renewal)  # type: ignore[arg-type]
 
     async def connect_and_work() -> T:
         if chosen.discovery_srv:
@@ -115,6 +126,15 @@ def run_connected(work: Callable[[Channel], Coroutine[Any, Any, T]]) -> T:
             return await work(channel)
 
     return run_reactor(connect_and_work, reactor)
+
+
+def _print_failed_renewal(event: LogEvent) -> None:
+    """Other events of the client are only printed by commands that keep running."""
+    from twisted.logger import formatEvent
+
+    if event.get("log_namespace") == RENEWAL_LOG:
+        with suppress(OSError):
+            sys.stderr.write(f"Warning: {formatEvent(event)}\n")
 
 
 def connected(command: Callable[Concatenate[Channel, P], Coroutine[Any, Any, T]]) -> Callable[P, T]:
@@ -148,6 +168,7 @@ def open_channel(chosen: Settings, reactor: Reactor, patient: bool = True) -> Ch
         ping_timeout_s=chosen.keepalive_timeout,
         find_certificates=partial(own_certificates_now, chosen) if lacks_certificates(chosen) else None,
         setting_names=SettingNames("--cacert", "--cert and --key"),
+        members=target.members,
     )
 
 

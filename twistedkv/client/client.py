@@ -83,10 +83,10 @@ class Client:
 
     Without ``endpoints``, the client finds its servers and credentials as ``tkv`` does. It reads the variables
     ``TWISTEDKVCTL_ENDPOINTS``, ``_CACERT``, ``_CERT``, ``_KEY``, ``_USER``, ``_PASSWORD``, ``_AUTH_JWT_TOKEN``,
-    ``_INSECURE_TRANSPORT``, ``_INSECURE_SKIP_TLS_VERIFY`` and ``_PROFILE``, or the same with ``ETCDCTL``. Arguments
-    override them. It uses the profile that ``_PROFILE`` names, or else the one that ``tkv login`` has selected, unless
-    servers or certificates are specified. The default server is ``127.0.0.1:2379``. The client never prompts for a
-    password, and does not support ``_DISCOVERY_SRV``.
+    ``_INSECURE_TRANSPORT``, ``_INSECURE_SKIP_TLS_VERIFY``, ``_AUTO_SYNC`` and ``_PROFILE``, or the same with
+    ``ETCDCTL``. Arguments override them. It uses the profile that ``_PROFILE`` names, or else the one that ``tkv
+    login`` has selected, unless servers or certificates are specified. The default server is ``127.0.0.1:2379``. The
+    client never prompts for a password, and does not support ``_DISCOVERY_SRV``.
 
     Args:
         endpoints: URLs of the cluster's servers, also as a list or with commas. The next one is used when one fails.
@@ -103,6 +103,8 @@ class Client:
             valid for all servers.
         reactor: the Twisted reactor. By default, each call uses the running asyncio loop, or else the installed
             reactor.
+        auto_sync: whether to get the member list every ten seconds, and to fail over to the other members. By default,
+            the client does so with a profile or the default server, but not with given URLs, which may be a proxy's.
 
     Raises:
         SetupError: the variables or the profile are unusable.
@@ -119,10 +121,11 @@ class Client:
         timeout_s: float | timedelta = TIMEOUT_S,
         tls: object = None,
         reactor: object = None,
+        auto_sync: bool | None = None,
     ) -> None:
         cert_file, key_file, ca_file = file_names(cert_file, key_file, ca_file)
         files = TLSConfig(cert_file, key_file, ca_file)
-        open_channel = channel_opener(endpoints, files, user, password, in_seconds(timeout_s), tls)
+        open_channel = channel_opener(endpoints, files, user, password, in_seconds(timeout_s), tls, auto_sync)
         self._endpoints: Sequence[Endpoint] = open_channel.args[0]
         if reactor is None:
             self.channel = cast(Channel, ChannelPerLoop(open_channel))

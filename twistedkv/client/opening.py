@@ -8,6 +8,7 @@ from typing import Final, NoReturn
 
 from twistedkv.client.finding.choices import SetupError, from_environment
 from twistedkv.client.finding.target import Target, lacks_certificates, own_certificates_now
+from twistedkv.client.transport.autosync import KnownMembers
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.endpoints import Endpoint, split_endpoints
 from twistedkv.protocols.tls.contexts import TLSConfig
@@ -19,7 +20,13 @@ _NOTHING_FOUND: Final = (
 
 
 def channel_opener(
-    endpoints: Sequence[str | Iterable[str]], files: TLSConfig, user: str, password: str, timeout_s: float, tls: object
+    endpoints: Sequence[str | Iterable[str]],
+    files: TLSConfig,
+    user: str,
+    password: str,
+    timeout_s: float,
+    tls: object,
+    auto_sync: bool | None = None,
 ) -> partial[Channel]:
     """A function that takes a reactor. Without ``endpoints``, the other arguments count as options of ``tkv``."""
     context = None
@@ -33,13 +40,16 @@ def channel_opener(
     if endpoints:
         secure = context is not None or files != TLSConfig()
         addresses = [Endpoint.parse(text, secure) for text in split_endpoints(endpoints)]
-        return partial(opener, addresses, tls=files, user=user, password=password)
+        members = KnownMembers() if auto_sync else None
+        return partial(opener, addresses, tls=files, user=user, password=password, members=members)
     chosen = from_environment(
         cacert=files.trusted_ca_file, cert=files.cert_file, key=files.key_file, user=user, password=password
     )
     if chosen.discovery_srv:
         raise SetupError("only tkv finds servers by DISCOVERY_SRV; unset that variable, or give the client URLs")
     chosen.insecure_transport &= context is None
+    if auto_sync is not None:
+        chosen.auto_sync = auto_sync
     found = Target.find(chosen, _lacks_password)
     may_be_starting = context is None and lacks_certificates(chosen)
     return partial(
@@ -50,6 +60,7 @@ def channel_opener(
         user=found.user,
         password=found.password,
         token=found.token,
+        members=found.members,
         find_certificates=partial(own_certificates_now, chosen) if may_be_starting else None,
         advice="" if chosen.endpoints else _NOTHING_FOUND,
     )

@@ -315,7 +315,7 @@ async def _find_standbys(channel: Channel, members: Sequence[MemberFacts]) -> Se
 
     known = {each.endpoints[0] for each in members if each.status is not None}
     known |= {url for each in members if each.refuses for url in each.endpoints}
-    others = [each for each in channel.endpoints if each not in known] if len(channel.endpoints) > 1 else []
+    others = [each for each in channel.selected_endpoints if each not in known] if len(channel.endpoints) > 1 else []
     states, _ = await ask_all(channel, others, ask, patient=False, timeout_s=_STANDBY_TIMEOUT_S)
     return [{"url": endpoint.text, "state": state} for endpoint, state in states if state]
 

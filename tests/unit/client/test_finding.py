@@ -57,6 +57,22 @@ class FindingTests(MemoryClusterCase):
             found.add(ours)
         self.assertEqual(len(found), 5)
 
+    def test_auto_sync(self) -> None:
+        """It is on unless endpoints are given. The members are saved, except those found through this machine's."""
+        self.save(a={"endpoints": ["a:1"]}, proxy={"endpoints": ["b:1"], "auto_sync": False})
+        for variables, is_saved in (
+            ({}, True),
+            ({"ETCDCTL_PROFILE": "local"}, False),
+            ({"ETCDCTL_PROFILE": "proxy"}, None),
+            ({"ETCDCTL_AUTO_SYNC": "false"}, None),
+            ({"ETCDCTL_ENDPOINTS": "c:1"}, None),
+            ({"ETCDCTL_ENDPOINTS": "c:1", "TWISTEDKVCTL_AUTO_SYNC": "true"}, True),
+        ):
+            self.set_variables(variables)
+            chosen = click.Command("tkv", params=list(GLOBAL_OPTIONS)).make_context("tkv", []).find_object(Settings)
+            for found in (Target.of(chosen), Target.find(choices.from_environment(), str)):
+                self.assertEqual(found.members and found.members.is_saved, is_saved, variables)
+
     def test_renews_the_certificate_of_a_profile(self) -> None:
         """The files of a profile are those that the channel keeps renewing."""
         files = {name: str(self.file.with_name(name)) for name in ("cert", "key", "cacert")}

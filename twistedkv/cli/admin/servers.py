@@ -36,7 +36,7 @@ def cluster_option(command: F) -> F:
 async def selected_endpoints(channel: Channel) -> Sequence[Endpoint]:
     """The endpoints that the user has specified, or with ``--cluster`` those of all members."""
     if not click.get_current_context().meta[_CLUSTER]:
-        return channel.endpoints
+        return channel.selected_endpoints
     with as_command_error(KVError, text="failed to fetch endpoints from etcd cluster member list: {}"):
         response = await channel.unary(methods.MEMBER_LIST, pb.MemberListRequest(linearizable=True))
     for member in response.members:
@@ -60,7 +60,7 @@ async def newest_server(channel: Channel) -> Endpoint:
     Raises:
         KVError: none of them answers.
     """
-    answers, errors = await ask_all(channel, channel.endpoints, get_status, patient=False)
+    answers, errors = await ask_all(channel, channel.known_endpoints, get_status, patient=False)
     print_errors("status", errors)
     if not answers:
         raise errors[0][1]

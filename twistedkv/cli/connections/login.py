@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Sequence
+from dataclasses import replace
 from pathlib import Path
 from urllib.parse import urlsplit
 
@@ -44,6 +45,9 @@ def login(urls: tuple[str, ...], directory: str | None, password_command: str) -
     With URLs, connects to the cluster, and prompts for missing certificates and credentials unless options such as
     --cacert and --user specify them. The connection is saved under the host name, or under --profile.
 
+    A profile learns the cluster's other members whenever it is used, and fails over to them. If all connections must go
+    through a proxy, log in with --no-auto-sync.
+
     The profile of another cluster is never replaced, and neither are other certificates in --directory. Choose another
     --profile, or remove the old one first; the token is not used up.
 
@@ -61,6 +65,7 @@ def login(urls: tuple[str, ...], directory: str | None, password_command: str) -
     reactor = process_reactor()
     chosen = settings()
     chosen.is_complete = True  # do not apply the current profile
+    auto_sync, chosen.auto_sync = chosen.auto_sync is not False, False  # the login itself tests only the given URLs
     with as_command_error(ValueError, status=Status.BAD_ARGUMENTS):
         invitation = invitation_in(urls)
         name = chosen.profile or (invitation.name if invitation else Endpoint.parse(urls[0]).host)
@@ -84,7 +89,7 @@ def login(urls: tuple[str, ...], directory: str | None, password_command: str) -
         outcome = f"Connected to a cluster of {f'{len(members)} members' if len(members) != 1 else 'one member'}"
     profiles = load_profiles()  # another login may have ended meanwhile
     check_replaceable(profiles, name, endpoints, authority_ids)
-    profiles.saved[name] = new
+    profiles.saved[name] = replace(new, auto_sync=auto_sync)
     profiles.current = name
     save_profiles(profiles)
     click.echo(f"{outcome}. Saved as profile {name}, which is now the default.")
@@ -111,10 +116,12 @@ class _Login:
         """The settings that have worked."""
         chosen = self._chosen
         user, _, password = chosen.user.partition(":")
-        files = {name: getattr(chosen, name) for name in ("cacert", "cert", "key")}
+        cacert, cert, key = (file and str(Path(file).absolute()) for file in (chosen.cacert, chosen.cert, chosen.key))
         return Profile(
             endpoints=chosen.endpoints,
-            **{name: str(Path(file).absolute()) for name, file in files.items() if file},
+            cacert=cacert,
+            cert=cert,
+            key=key,
             user=user,
             password="" if self._password_command else chosen.password or password,
             password_command=self._password_command,

@@ -82,8 +82,10 @@ def save_profiles(profiles: Profiles) -> None:
     from twistedkv.cli.files import open_output  # slow to import
 
     path = profiles_file()
+    defaults = asdict(stored.Profile())
     saved = {
-        name: {key: value for key, value in asdict(each).items() if value} for name, each in profiles.saved.items()
+        name: {key: value for key, value in asdict(each).items() if value != defaults[key]}
+        for name, each in profiles.saved.items()
     }
     text = json.dumps({"current": profiles.current, "profiles": saved}, indent=2) + "\n"
     try:

@@ -56,16 +56,17 @@ def find_target(chosen: Settings) -> Target:
 
 def choose_endpoint(target: Target, timeout_s: float) -> Endpoint:
     """The first server that is ready, or else the first that answers, or else the first. curl reports its error."""
-    if len(target.endpoints) == 1:
-        return target.endpoints[0]
+    endpoints = target.known_endpoints
+    if len(endpoints) == 1:
+        return endpoints[0]
     answering = []
-    for endpoint in target.endpoints:
+    for endpoint in endpoints:
         health = _health_of(endpoint, target, timeout_s)
         if health is _Health.READY:
             return endpoint
         if health is _Health.NOT_READY:
             answering.append(endpoint)
-    return (answering or target.endpoints)[0]
+    return (answering or endpoints)[0]
 
 
 def log_in(endpoint: Endpoint, target: Target, timeout_s: float) -> str:

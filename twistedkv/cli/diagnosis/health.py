@@ -113,10 +113,10 @@ def examine_answers(facts: ClusterFacts, reasons: Mapping[Endpoint, str]) -> lis
 
 async def survey(channel: Channel) -> tuple[list[Finding], Endpoint | None]:
     """Examine a cluster without a user. Returns a finding for each server, and a healthy server if there is one."""
-    answers, errors = await ask_all(channel, channel.endpoints, ask_health)
+    answers, errors = await ask_all(channel, channel.known_endpoints, ask_health)
     lists, _ = await ask_all(channel, (endpoint for endpoint, _ in answers), _ask_names)
     names = {url: name for _, listed in lists for url, name in listed.items()}
-    given = set(map(_address, channel.endpoints))
+    given = set(map(_address, channel.known_endpoints))
     more_answers, more_errors = await ask_all(channel, (url for url in names if _address(url) not in given), ask_health)
     by_address = {_address(url): name for url, name in names.items()}
 

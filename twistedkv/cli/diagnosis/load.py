@@ -10,6 +10,7 @@ import json
 import math
 import os
 import pickle
+import shlex
 import sys
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Sequence
@@ -161,7 +162,7 @@ async def temporary_keys(channel: Channel, prefix: bytes, compact: bool = False)
     """Make sure that no key starts with ``prefix``, and in the end delete those that do, even after Ctrl-C."""
     end = prefix_end(prefix)
     if (await channel.unary(methods.RANGE, pb.RangeRequest(key=prefix, range_end=end, limit=1))).kvs:
-        hint = f"Delete with 'tkv del --prefix {os.fsdecode(prefix)}' first"
+        hint = f"Delete with `tkv del --prefix {shlex.quote(os.fsdecode(prefix))}` first"
         raise CommandError(f"prefix {quoted(prefix)} has keys. {hint}", Status.INVALID_INPUT)
     try:
         yield
@@ -210,7 +211,8 @@ async def _send_all(channel: Channel, load: Load, measured: Measurements) -> Non
 
     async def client(number: int) -> None:
         nonlocal next_s, left
-        async with channel.only(channel.endpoints[number % len(channel.endpoints)]) as server:
+        endpoints = channel.selected_endpoints
+        async with channel.only(endpoints[number % len(endpoints)]) as server:
             while left > 0:
                 left -= 1
                 next_s = max(next_s, clock.seconds()) + 1 / load.rate

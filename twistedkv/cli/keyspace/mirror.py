@@ -78,6 +78,7 @@ def make_mirror(
         chosen = replace(
             settings(),
             endpoints=(address,),
+            auto_sync=bool(settings().auto_sync),  # as for other given endpoints
             **{name.removeprefix("dest_"): value for name, value in destination.items()},
         )
         async with open_channel(chosen, source.reactor) as copy:

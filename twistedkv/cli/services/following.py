@@ -18,6 +18,7 @@ from twistedkv.cli.terminal import printable
 from twistedkv.client.kv.rangereader import RangeReader
 from twistedkv.client.kv.watcher import Watcher
 from twistedkv.client.transport.channel import Channel
+from twistedkv.client.transport.renewal import RENEWAL_LOG
 from twistedkv.config.redaction import without_secrets
 from twistedkv.errors import KVError, PermissionDeniedError
 from twistedkv.pb.keys import prefix_range
@@ -76,6 +77,8 @@ def log_to_terminal() -> None:
     """Print what the client library reports, such as outages and failed checks."""
 
     def observe(event: LogEvent) -> None:
+        if event.get("log_namespace") == RENEWAL_LOG:
+            return  # every command prints these
         is_ours = event.get("log_namespace", "").startswith("twistedkv.client.")
         if event.get("log_level", LogLevel.debug) >= (LogLevel.info if is_ours else LogLevel.error):
             say(formatEvent(event) + (f": {event['log_failure'].value!r}" if "log_failure" in event else ""))

@@ -63,6 +63,7 @@ class BlockingClient:
         user, password: the credentials for a cluster with authentication.
         timeout_s: the time limit for each call, including all its attempts.
         tls: Twisted's TLS options instead of the files, as for :class:`Client`.
+        auto_sync: whether to fail over to the members in the member list, as for :class:`Client`.
     """
 
     def __init__(
@@ -75,12 +76,13 @@ class BlockingClient:
         password: str = "",
         timeout_s: float | timedelta = TIMEOUT_S,
         tls: object = None,
+        auto_sync: bool | None = None,
     ) -> None:
         cert_file, key_file, ca_file = file_names(cert_file, key_file, ca_file)
         files = TLSConfig(cert_file, key_file, ca_file)
         self._timeout_s = in_seconds(timeout_s)
         # The first call starts the thread.
-        self._open = channel_opener(endpoints, files, user, password, self._timeout_s, tls)
+        self._open = channel_opener(endpoints, files, user, password, self._timeout_s, tls, auto_sync)
         self._clients: dict[LoopThread, Client] = {}  # only that of this process is in use
 
     def __repr__(self) -> str:

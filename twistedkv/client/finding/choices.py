@@ -38,6 +38,7 @@ class Choices:
     password: str | None = None
     auth_jwt_token: str = ""
     profile: str = ""
+    auto_sync: bool | None = None  # None: unless the endpoints are given, which may be a proxy's
     is_complete: bool = False  # the profile and local certificates have been applied
     given: set[str] = field(default_factory=set)  # names of the options that the user has set
 
@@ -52,7 +53,7 @@ def from_environment(**options: str) -> Choices:
         value: object = text
         if name == "endpoints":
             value = tuple(filter(None, map(str.strip, text.split(","))))
-        elif isinstance(getattr(chosen, name), bool):
+        elif name == "auto_sync" or isinstance(getattr(chosen, name), bool):
             if (word := text.strip().lower()) not in _YES + _NO:
                 raise SetupError(f"the variable for {name.upper()} must be true or false, not {text!r}")
             value = word in _YES

@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import json
 import os
+import shlex
 import stat
+from collections.abc import Iterable
 from dataclasses import dataclass, field, fields
+from hashlib import sha256
 from pathlib import Path
 from typing import Final
 
@@ -16,7 +19,7 @@ LOCAL: Final = "local"  # not saved: the member on this machine
 
 @dataclass(frozen=True, slots=True)
 class Profile:
-    """A saved connection. Empty fields are not set."""
+    """A saved connection. Fields that have their default are not set."""
 
     endpoints: tuple[str, ...] = ()
     cacert: str = ""
@@ -26,6 +29,7 @@ class Profile:
     password: str = ""
     password_command: str = ""  # a shell command that prints the password, which is then not saved
     insecure_skip_tls_verify: bool = False
+    auto_sync: bool = True
 
 
 @dataclass(slots=True)
@@ -67,6 +71,15 @@ def profiles_file() -> Path:
     return Path(home) / "twistedkv" / "profiles.json"
 
 
+def members_file(endpoints: Iterable[str], cacert: str) -> Path | None:
+    """The file in which auto-sync keeps the members of the cluster at these endpoints."""
+    name = sha256(os.fsencode(" ".join([*endpoints, cacert and os.path.abspath(cacert)]))).hexdigest()[:16]
+    try:
+        return profiles_file().parent / "members" / f"{name}.json"
+    except RuntimeError:  # the account has no home directory
+        return None
+
+
 def load_profiles() -> Profiles:
     """Read the saved profiles, if there are any."""
     path = profiles_file()
@@ -74,7 +87,9 @@ def load_profiles() -> Profiles:
         with open(path, "rb") as file:
             mode = stat.S_IMODE(os.fstat(file.fileno()).st_mode)
             if mode & 0o077:
-                raise SetupError(f"other users can read the passwords in {path}; run `chmod 600 {path}`", "file")
+                raise SetupError(
+                    f"other users can read the passwords in {path}; run `chmod 600 {shlex.quote(str(path))}`", "file"
+                )
             read = json.load(file)
         known = {each.name for each in fields(Profile)}  # ignore fields of later versions
         saved = {}

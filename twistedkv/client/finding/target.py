@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, field
 from typing import Final, Self
 
 from twistedkv.client.finding.certificates import certificates_for
 from twistedkv.client.finding.choices import PREFIXES, Choices, SetupError
-from twistedkv.client.finding.profiles import LOCAL, Profile, ask_password_command, load_profiles
+from twistedkv.client.finding.profiles import LOCAL, Profile, ask_password_command, load_profiles, members_file
 from twistedkv.client.methods import API_VERSION
+from twistedkv.client.transport.autosync import KnownMembers
 from twistedkv.client.transport.endpoints import LOOPBACK_HOSTS, Endpoint
 from twistedkv.protocols.grpc.client import Metadata
 from twistedkv.protocols.tls.contexts import TLSConfig
@@ -30,6 +31,12 @@ class Target:
     user: str
     password: str
     token: str  # given by the user instead of a password
+    members: KnownMembers | None = field(default=None, compare=False)  # for auto-sync
+
+    @property
+    def known_endpoints(self) -> Sequence[Endpoint]:
+        """The ``endpoints``, and those that auto-sync has found earlier, in the order of preference."""
+        return self.endpoints if self.members is None else self.members.endpoints(self.endpoints)
 
     @property
     def metadata(self) -> Metadata:
@@ -57,7 +64,16 @@ class Target:
             _check_certificate_options(chosen)
         tls = TLSConfig(chosen.cert, chosen.key, chosen.cacert)
         verify = not chosen.insecure_skip_tls_verify
-        return cls(tuple(endpoints), tls, verify, user, password, chosen.auth_jwt_token)
+        return cls(tuple(endpoints), tls, verify, user, password, chosen.auth_jwt_token, _known_members(chosen))
+
+
+def _known_members(chosen: Choices) -> KnownMembers | None:
+    """None without auto-sync. Those of the member on this machine are not saved: another cluster may get its port."""
+    is_given = "endpoints" in chosen.given
+    if chosen.auto_sync is False or (chosen.auto_sync is None and is_given):
+        return None
+    is_saved = chosen.endpoints and (is_given or profile_name(chosen))
+    return KnownMembers(members_file(chosen.endpoints, chosen.cacert) if is_saved else None)
 
 
 def _check_certificate_options(chosen: Choices) -> None:
@@ -111,8 +127,10 @@ def lacks_certificates(settings: Choices) -> bool:
 def _apply(profile: Profile, settings: Choices) -> None:
     given = settings.given
     for name, value in asdict(profile).items():
-        if value and name not in given and name not in ("password", "password_command"):
+        if value and name not in given and name not in ("password", "password_command", "auto_sync"):
             setattr(settings, name, value)
+    if settings.auto_sync is None and not profile.auto_sync:
+        settings.auto_sync = False
     if "user" not in given and "password" not in given and profile.user:
         settings.password = profile.password or ask_password_command(profile.password_command)
 

@@ -15,6 +15,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from twistedkv.client.methods import API_VERSION
+from twistedkv.client.transport.autosync import AutoSync, KnownMembers
 from twistedkv.client.transport.clock import steady
 from twistedkv.client.transport.connection import GrpcClient, SecuringContext, connect
 from twistedkv.client.transport.endpoints import CertificateRevokedError, ConnectError, Endpoint, SettingNames
@@ -34,8 +35,8 @@ from twistedkv.errors import (
     UserEmptyError,
     error_of,
 )
-from twistedkv.pb.methods import AUTHENTICATE, Method, Q, R
-from twistedkv.pb.rpc_pb2 import AuthenticateRequest
+from twistedkv.pb.methods import AUTHENTICATE, MEMBER_LIST, Method, Q, R
+from twistedkv.pb.rpc_pb2 import AuthenticateRequest, MemberListRequest
 from twistedkv.protocols.grpc.client import Metadata
 from twistedkv.protocols.sockets.writebatch import WriteBatch
 from twistedkv.protocols.tls.contexts import TLSConfig
@@ -89,6 +90,7 @@ class Channel:
             made its certificates only now. Gets the endpoints. Returns them with the certificates, or None.
         setting_names: what errors call ``tls``; by default the arguments of :class:`~twistedkv.client.client.Client`.
         advice: added to the error if no server can be reached.
+        members: turns auto-sync on: the channel keeps them current, and fails over to them.
     """
 
     def __init__(
@@ -109,6 +111,7 @@ class Channel:
         setting_names: SettingNames | None = None,
         context: SecuringContext | None = None,
         advice: str = "",
+        members: KnownMembers | None = None,
     ) -> None:
         if not endpoints:
             raise ValueError("at least one endpoint is needed")
@@ -129,11 +132,23 @@ class Channel:
         self._pacer = Pacer(reactor)
         self._login = (user, password) if user else None
         self._token = token or None  # None: to be asked for; "": authentication is disabled
-        self._links = [_ServerLink(self, endpoint) for endpoint in endpoints]
+        self._members = members
+        self._links = [_ServerLink(self, endpoint) for endpoint in self.known_endpoints]
         self._current = 0  # index of the link in use
         self._closed = False
         self._files = tls or TLSConfig()
         self.renewal = Renewal(self, self._files, reactor)
+        self.auto_sync = AutoSync(None if members is None else self._sync_endpoints, reactor)
+
+    @property
+    def known_endpoints(self) -> Sequence[Endpoint]:
+        """The given ``endpoints``, and those that auto-sync has found, in the order of preference."""
+        return self.endpoints if self._members is None else self._members.endpoints(self.endpoints)
+
+    @property
+    def selected_endpoints(self) -> Sequence[Endpoint]:
+        """For an operation on each server: the given ``endpoints``, unless auto-sync has seen their removal."""
+        return self.endpoints if self._members is None else self._members.without_removed(self.endpoints)
 
     def only(self, endpoint: Endpoint, patient: bool = True) -> Channel:
         """A channel to one server with the same certificates and user. Close it separately, or use ``async with``."""
@@ -142,6 +157,7 @@ class Channel:
         single.endpoints = (endpoint,)
         single._links = [_ServerLink(single, endpoint)]
         single._current = 0
+        single._members, single.auto_sync = None, AutoSync(None, self.reactor)
         single._pacer = Pacer(self.reactor)
         single.renewal = Renewal(single, self._files, self.reactor)  # a nightly backup uses no other channel
         return single
@@ -223,6 +239,7 @@ class Channel:
 
     async def close(self) -> None:
         """Close all connections. Calls in progress and later ones fail with CANCELLED."""
+        await self.auto_sync.stop()
         await self.renewal.stop()
         self._closed = True
         self._pacer.release_all()
@@ -241,6 +258,20 @@ class Channel:
             return False
         self._token = None
         return True
+
+    async def _sync_endpoints(self) -> None:
+        """Get the member list. The server in use stays in use, even if it is no longer listed."""
+        assert self._members is not None
+        response = await self.unary(MEMBER_LIST, MemberListRequest())
+        self._members.update(self.endpoints, response.members)
+        before, current = self._links, self._links[self._current]
+        links = {link.endpoint: link for link in (*before, current)}
+        wanted = dict.fromkeys((*self.known_endpoints, current.endpoint))
+        self._links = [links.get(endpoint) or _ServerLink(self, endpoint) for endpoint in wanted]
+        self._current = self._links.index(current)
+        for link in before:
+            if link not in self._links:
+                await link.close()
 
     def _stream_error(self, client: GrpcClient, code: int, text: str) -> KVError:
         """Return the error for a failed stream, after taking account of it for the next calls."""
@@ -320,11 +351,12 @@ class Channel:
         found = find(self.endpoints) if find is not None else None
         if found is None:
             return False
+        secured = dict(zip(self.endpoints, found[0], strict=True))
         self.endpoints = tuple(found[0])
         self.context = ClientContext(found[1], self.reactor, verify=self._verify)
         self.http_context = self._new_http_context(found[1], self._verify)
-        for link, endpoint in zip(self._links, self.endpoints, strict=True):
-            link.endpoint = endpoint
+        for link in self._links:
+            link.endpoint = secured.get(link.endpoint, link.endpoint)
         return True
 
     def _new_http_context(self, tls: TLSConfig, verify: bool) -> ReloadingContext[SSL.Context]:
@@ -417,6 +449,7 @@ class _ServerLink:
             result = self.client = await self._dial()
             result.keep_alive(*channel.pings_s)
             channel.renewal.start()
+            channel.auto_sync.start()
             _log.debug("connected to {endpoint}", endpoint=self.endpoint)
         except Exception as error:
             result = Failure(ConnectError.of(self.endpoint, error, channel.setting_names))

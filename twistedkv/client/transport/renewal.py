@@ -1,16 +1,18 @@
 """Renews a client's certificate, and keeps its CA file current.
 
-A channel does so by itself if the certificate is from ``tkv login``, which leaves a file beside it. The time of that
-file is that of the last check, so that short programs do not ask at each start. The command line checks it without
-Twisted, so this module imports Twisted late.
+A channel does so by itself if the certificate is from ``tkv login``, or is a copy of one. The time of a file beside it
+is that of the last check, so that short programs do not ask at each start. The command line checks it without Twisted,
+so this module imports Twisted late.
 """
 
 from __future__ import annotations
 
 import errno
 import os
+from base64 import b64decode
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
+from math import inf
 from pathlib import Path
 from time import time as wall_time  # noqa: TID251 - it is compared with the time of a file
 from typing import TYPE_CHECKING, Final, Protocol
@@ -26,8 +28,11 @@ if TYPE_CHECKING:
     from twisted.internet.defer import Deferred
     from twisted.internet.interfaces import IDelayedCall, IReactorTime
 
+RENEWAL_LOG: Final = __name__  # the namespace of its warnings
 ASK_S: Final = 600.0  # between two questions to the cluster, which may be replacing its CA
 LOOK_S: Final = 10.0  # between two looks at the files, which another process may renew
+_SOON_S: Final = 30 * 86_400  # before its end, a certificate that cannot be replaced gets a warning
+_INVITED: Final = b"twistedkv user"  # in the subject; see twistedkv.protocols.tls.issued, which is slow to import
 _CLOSE_S: Final = 2.0  # how long the end of a short program waits for a renewal
 _IRREPLACEABLE: Final = (errno.EBUSY, errno.EROFS, errno.EACCES)  # a mount point, or a file in a read-only directory
 
@@ -43,16 +48,39 @@ class Renewable(Protocol):
 
 
 def check_file(certificate: str | Path) -> Path:
-    """The file that marks a certificate as one to renew automatically."""
+    """The file with the time of the last check. It also marks a certificate as one to renew automatically."""
     return Path(f"{certificate}.checked")
 
 
 def is_check_due(files: TLSConfig) -> bool:
     """Whether the certificate renews automatically, and nobody has asked the cluster about it lately."""
-    try:
-        return bool(files.cert_file) and abs(wall_time() - check_file(files.cert_file).stat().st_mtime) >= ASK_S
-    except OSError:
+    file = files.cert_file
+    if not _renews_automatically(file):
         return False
+    with suppress(OSError):
+        if abs(wall_time() - check_file(file).stat().st_mtime) < ASK_S:
+            return False
+    is_writable = os.access(file, os.W_OK) or os.access(Path(file).resolve().parent, os.W_OK)
+    return is_writable or _seconds_left(file) < _SOON_S
+
+
+def _renews_automatically(file: str) -> bool:
+    try:
+        if not file or check_file(file).exists():
+            return bool(file)
+        _, _, text = Path(file).read_bytes().partition(b"-----BEGIN CERTIFICATE-----")
+        return _INVITED in b64decode(text.partition(b"-----")[0])
+    except (OSError, ValueError):  # connecting reports that
+        return False
+
+
+def _seconds_left(file: str) -> float:
+    from cryptography import x509
+
+    try:
+        return x509.load_pem_x509_certificate(Path(file).read_bytes()).not_valid_after_utc.timestamp() - wall_time()
+    except (OSError, ValueError):
+        return inf
 
 
 class Renewal:
@@ -66,12 +94,13 @@ class Renewal:
         self._timer: IDelayedCall | None = None
         self._looking: Deferred[None] | None = None
         self._is_stopped = False
+        self._asked_s = -inf  # for a process that cannot write the check file
         self._error = RepeatedError()
 
     def start(self) -> None:
-        """Begin to renew automatically, if the certificate is marked. Call it when there is a connection."""
+        """Begin to renew automatically, if the certificate is one for that. Call it when there is a connection."""
         file = self._files.cert_file
-        if file and self._timer is None and not self._is_stopped and check_file(file).exists():
+        if self._timer is None and not self._is_stopped and _renews_automatically(file):
             self._timer = self._clock.callLater(0, self._look)
             with suppress(OSError):
                 self._used = Path(file).read_bytes()
@@ -116,15 +145,23 @@ class Renewal:
         try:
             if Path(self._files.cert_file).read_bytes() != self._used:  # first: this process may be unable to write
                 await self._reconnect()
-            if is_check_due(self._files):
+            if self._clock.seconds() - self._asked_s >= ASK_S and is_check_due(self._files):
                 await self.renew()
-                check_file(self._files.cert_file).touch()
+                try:
+                    check_file(self._files.cert_file).touch()
+                except OSError:
+                    self._asked_s = self._clock.seconds()
                 self._error.clear()
         except (KVError, OSError, ValueError) as error:
             if isinstance(error, KVError) and is_outage(error):
                 return
+            if isinstance(error, OSError):  # the cluster has answered, and need not sign every few seconds
+                self._asked_s = self._clock.seconds()
             if self._error.is_new(error):
-                Logger().warn("cannot renew {file}: {error}", file=self._files.cert_file, error=error)
+                file = self._files.cert_file
+                days = _seconds_left(file) // 86_400
+                text = "cannot renew {file}, which expires in {days:.0f} days: {error}"
+                Logger(namespace=RENEWAL_LOG).warn(text, file=file, days=days, error=error)
 
 
 def _save(files: TLSConfig, response: RenewResponse) -> None:

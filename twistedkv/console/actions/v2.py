@@ -58,7 +58,7 @@ async def _ask(session: Session, method: str, path: str, body: bytes = b"") -> H
     """Ask the first server that responds."""
     if session.user and not await has_root_role(session):
         raise PermissionDeniedError
-    *others, last = session.channel.endpoints
+    *others, last = session.channel.known_endpoints
     for endpoint in others:
         try:
             return await HTTPClient(session.channel, endpoint).request(method, path, body, FORM)

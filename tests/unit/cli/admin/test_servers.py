@@ -23,7 +23,7 @@ class FakeChannel(AbstractAsyncContextManager["FakeChannel"]):
     def __init__(self, answers: Mapping[str, StatusResponse | KVError], endpoint: Endpoint | None = None) -> None:
         self._answers = answers
         self._endpoint = endpoint
-        self.endpoints = [Endpoint.parse(name) for name in answers]
+        self.known_endpoints = [Endpoint.parse(name) for name in answers]
 
     def only(self, endpoint: Endpoint, patient: bool = True) -> FakeChannel:
         return FakeChannel(self._answers, endpoint)

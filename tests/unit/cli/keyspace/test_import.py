@@ -96,7 +96,9 @@ class ImportTests(ChangeCase):
         """A cluster that was found through DNS is named, too, and a password never is."""
         chosen = Settings(endpoints=("http://me:hunter2@a:1",), discovery_srv="example.com", user="me:hunter2")
         chosen.given |= {"endpoints", "discovery_srv", "user"}
-        self.assertEqual(cluster_options(chosen), ["--endpoints=http://***@a:1", "--discovery-srv=example.com"])
+        self.assertEqual(
+            cluster_options(chosen), ["--endpoints=http://***@a:1", "--discovery-srv=example.com", "--user=me"]
+        )
 
     def test_taking_back_without_an_answer(self) -> None:
         """The command is also printed if the only transaction may or may not have been applied."""

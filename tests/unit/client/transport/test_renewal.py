@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import fcntl
 import os
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
 
@@ -16,6 +17,9 @@ from tests.support.certificates import authority
 from tests.support.logs import logged_warnings
 from tests.support.memorycluster import MemoryClusterCase
 from tests.support.pki import ensure_certificates
+from twistedkv.app.pki.files.directory import Certificates, own_key, read_certificate
+from twistedkv.app.pki.files.signing import Issuer, subject_of
+from twistedkv.app.pki.files.span import Span
 from twistedkv.client.transport.renewal import LOOK_S, Renewal, check_file, is_check_due
 from twistedkv.errors import Code, KVError, RPCError
 from twistedkv.pb.certificates_pb2 import RenewResponse
@@ -23,6 +27,7 @@ from twistedkv.pb.methods import PUT, RANGE, SNAPSHOT, WATCH
 from twistedkv.pb.rpc_pb2 import PutRequest, RangeRequest, SnapshotRequest
 from twistedkv.protocols.rpc import Call, ServerMethod
 from twistedkv.protocols.tls.contexts import TLSConfig
+from twistedkv.protocols.tls.issued import INVITED, PEM
 
 
 class RenewalTests(SynchronousTestCase):
@@ -58,6 +63,33 @@ class RenewalTests(SynchronousTestCase):
         """A certificate that is not from ``login`` is left alone."""
         self.renewal.start()
         self.assertEqual((self.clock.getDelayedCalls(), is_check_due(self.files)), ([], False))
+
+    def invited(self, age_days: int) -> None:
+        """Make the certificate a copy of one from ``login``."""
+        pairs = Certificates.at(self.home / "old")
+        issuer = Issuer(read_certificate(pairs.ca), own_key(pairs.ca))
+        then = datetime.now(UTC) - timedelta(days=age_days)
+        made = issuer.issue(subject_of("shop", INVITED), own_key(pairs.client).public_key(), Span.of(then))
+        self.certificate.write_bytes(made.public_bytes(PEM))
+
+    def test_copy_of_a_login(self) -> None:
+        """Copies of a login's three files are renewed, too."""
+        self.invited(0)
+        self.renewal.start()
+        self.clock.advance(0)
+        self.assertEqual((self.certificate.read_bytes(), is_check_due(self.files)), (b"new\n", False))
+
+    def test_read_only_copy(self) -> None:
+        """Files that cannot be written cause no calls until their last month, and then one warning."""
+        warnings = logged_warnings(self)
+        self.patch(os, "access", lambda *_: False)
+        self.answer = PermissionError()
+        self.invited(300)
+        self.assertFalse(is_check_due(self.files))
+        self.invited(360)
+        self.renewal.start()
+        self.clock.pump([0, LOOK_S, LOOK_S])
+        self.assertEqual((self.events, len(warnings)), (["ask"], 1))
 
     def test_renews_once(self) -> None:
         """The files are replaced and used at once. They keep their mode, and all that others have added."""

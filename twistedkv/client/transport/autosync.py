@@ -1,0 +1,147 @@
+"""Auto-sync: a client learns the other members from the member list, and fails over to them.
+
+The endpoints that the user has given are always kept. The command line uses :class:`KnownMembers` without Twisted, so
+this module imports Twisted late.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from contextlib import suppress
+from ipaddress import ip_address
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from twistedkv.client.transport.endpoints import Endpoint
+from twistedkv.errors import KVError
+
+if TYPE_CHECKING:
+    from twisted.internet.defer import Deferred
+    from twisted.internet.interfaces import IDelayedCall, IReactorTime
+
+    from twistedkv.pb.rpc_pb2 import Member
+
+INTERVAL_S: Final = 10.0
+CLOSE_S: Final = 0.5  # how long the end of a short program waits for the member list
+
+
+class KnownMembers:
+    """The client URLs of a cluster's voting members, as a client has last seen them.
+
+    Args:
+        file: keeps them for later programs. It is a cache: if it is damaged or cannot be written, it is ignored.
+    """
+
+    def __init__(self, file: Path | None = None) -> None:
+        self._file = file
+        self._current: list[Endpoint] = []
+        self._removed: list[Endpoint] = []  # given endpoints that have left the list
+        if file is not None:
+            with suppress(OSError, ValueError, LookupError, TypeError):
+                saved = json.loads(file.read_bytes())
+                self._current, self._removed = _parsed(saved["current"]), _parsed(saved["removed"])
+
+    @property
+    def is_saved(self) -> bool:
+        """Whether later programs benefit from an update."""
+        return self._file is not None
+
+    def endpoints(self, given: Sequence[Endpoint]) -> list[Endpoint]:
+        """The given endpoints, and then the other members. Given endpoints of removed members come last."""
+        removed, known = set(map(_address, self._removed)), set(map(_address, given))
+        others = [each for each in self._current if _address(each) not in known]
+        return sorted([*given, *others], key=lambda each: _address(each) in removed)
+
+    def without_removed(self, given: Sequence[Endpoint]) -> list[Endpoint]:
+        """The given endpoints, except those of removed members. If none is left, those of the current members."""
+        return [each for each in given if _address(each) not in map(_address, self._removed)] or self._current
+
+    def update(self, given: Sequence[Endpoint], members: Iterable[Member]) -> None:
+        """Take over a member list, which one of the :meth:`endpoints` has returned."""
+        listed = _parsed(url for each in members if not each.isLearner for url in each.clientURLs)
+        current = _usable(listed, given, self.endpoints(given))
+        gone = set(map(_address, (*self._current, *self._removed))) - set(map(_address, current))
+        removed = [each for each in given if _address(each) in gone]
+        if current and (_urls(current), _urls(removed)) != (_urls(self._current), _urls(self._removed)):
+            self._current, self._removed = current, removed
+            self._save()
+
+    def _save(self) -> None:
+        if self._file is None:
+            return
+        from twistedkv.privatefiles import make_directory, replace_file  # seldom needed
+
+        with suppress(OSError):
+            make_directory(self._file.parent)
+            saved = {"current": _urls(self._current), "removed": _urls(self._removed)}
+            replace_file(self._file, json.dumps(saved).encode())
+
+
+class AutoSync:
+    """Calls ``refresh`` when it is started, and then every :data:`INTERVAL_S`. With None, it does nothing."""
+
+    def __init__(self, refresh: Callable[[], Awaitable[None]] | None, clock: IReactorTime) -> None:
+        self._refresh = refresh
+        self._clock = clock
+        self._timer: IDelayedCall | None = None
+        self._running: Deferred[None] | None = None
+
+    def start(self) -> None:
+        """Begin, unless it has begun or has been stopped."""
+        if self._refresh is not None and self._timer is None:
+            self._timer = self._clock.callLater(0, self._run)
+
+    async def stop(self) -> None:
+        """Stop, after a refresh that is in progress."""
+        self._refresh = None
+        if self._timer is not None and self._timer.active():
+            self._timer.cancel()
+        if self._running is not None and not self._running.called:
+            await self._running.addTimeout(CLOSE_S, self._clock).addErrback(lambda _: None)
+
+    def _run(self) -> None:
+        from twisted.internet.defer import Deferred
+
+        self._timer = self._clock.callLater(INTERVAL_S, self._run)
+        if self._running is None or self._running.called:
+            self._running = Deferred.fromCoroutine(self._try_to_refresh())
+
+    async def _try_to_refresh(self) -> None:
+        assert self._refresh is not None
+        with suppress(KVError):  # the program's own calls report an outage
+            await self._refresh()
+
+
+def _usable(listed: Sequence[Endpoint], given: Sequence[Endpoint], known: Sequence[Endpoint]) -> list[Endpoint]:
+    """The listed endpoints that lead to the same cluster from here, and that use TLS if the given ones do."""
+    secure = any(each.secure for each in given)
+    usable = [each for each in listed if each.secure == secure and not each.socket]
+    # Loopback addresses of a cluster on another machine would lead to other servers on this one.
+    is_here = not {_address(each) for each in usable if _is_local(each)}.isdisjoint(map(_address, known))
+    return [each for each in usable if is_here or not _is_local(each)]
+
+
+def _is_local(endpoint: Endpoint) -> bool:
+    try:
+        address = ip_address(endpoint.host)
+    except ValueError:
+        return endpoint.host.lower() == "localhost"
+    return address.is_loopback or address.is_unspecified
+
+
+def _address(endpoint: Endpoint) -> tuple[str, int, str]:
+    host = endpoint.host.lower()
+    return "127.0.0.1" if host == "localhost" else host, endpoint.port, endpoint.socket
+
+
+def _parsed(urls: Iterable[str]) -> list[Endpoint]:
+    endpoints = []
+    for url in dict.fromkeys(urls):
+        with suppress(ValueError):
+            endpoints.append(Endpoint.parse(str(url)))
+    return endpoints
+
+
+def _urls(endpoints: Iterable[Endpoint]) -> list[str]:
+    return [each.text for each in endpoints]
