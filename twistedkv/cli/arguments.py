@@ -45,13 +45,12 @@ _MAX_ID: Final = (1 << 64) - 1
 
 
 def key_options(command: Callable[..., None]) -> Callable[..., None]:
-    """Pass a command ``encryption_key_file`` and ``encryption_key_command``, which may be in the member's variables."""
+    """Pass a command ``encryption_key_file`` and ``encryption_key_command``."""
     for name, metavar, text in (("command", "COMMAND", "Command that prints"), ("file", "PATH", "File with")):
         command = click.option(
             f"--encryption-key-{name}",
             metavar=metavar,
             default="",
-            envvar=f"TWISTEDKV_ENCRYPTION_KEY_{name.upper()}",
             help=f"{text} the keys for encryption at rest.",
         )(command)
     return command

@@ -188,7 +188,7 @@ def _resolve(given: Mapping[str, Setting]) -> Config:
         values["initial_cluster"] = InitialCluster({values["name"]: values["initial_advertise_peer_urls"]})
     retention = types.PERIOD if values["auto_compaction_mode"] is CompactionMode.PERIODIC else types.REVISIONS
     values["auto_compaction_retention"] = _parse(retention, settings["auto-compaction-retention"])
-    config = Config(**values)
+    config = Config(**values, config_file=next((each.file for each in given.values() if each.file), ""))
     _Checks(config, settings).run()
     _compare_schemes("--advertise-client-urls", config.advertise_client_urls, config.listen_client_urls)
     _compare_schemes("--initial-advertise-peer-urls", config.initial_advertise_peer_urls, config.listen_peer_urls)

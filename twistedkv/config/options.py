@@ -573,6 +573,8 @@ class Config:
         "--log-in-storage.",
     )
 
+    config_file: str = field(default="", compare=False)  # no option; for commands in messages
+
     @property
     def all_client_urls(self) -> tuple[Url, ...]:
         """All URLs that use the certificate for clients."""
@@ -615,5 +617,6 @@ class Config:
 OPTION_OF_FIELD: Mapping[str, Option] = {
     declared.name: Option(**{"flag": re.sub("_m?s$", "", declared.name).replace("_", "-"), **declared.metadata})
     for declared in fields(Config)
+    if declared.metadata
 }
 OPTIONS: Mapping[str, Option] = {option.flag: option for option in OPTION_OF_FIELD.values()}

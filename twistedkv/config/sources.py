@@ -54,6 +54,7 @@ class Setting(NamedTuple):
 
     text: str
     source: str  # for error messages: "--name", "TWISTEDKV_NAME", "name in node.toml"
+    file: str = ""  # the configuration file, if it is the source
 
 
 Options = Mapping[str, Option]  # by flag
@@ -90,7 +91,7 @@ def gather(
     file_name = next((layer[flag].text for layer in layers for flag in FILE_FLAGS if flag in layer), "")
     if file_name:
         texts = read_file(names, file_name)
-        layers.insert(-1, {name: Setting(text, f"{name} in {file_name}") for name, text in texts.items()})
+        layers.insert(-1, {name: Setting(text, f"{name} in {file_name}", file_name) for name, text in texts.items()})
     settings: dict[str, Setting] = {}
     for layer in reversed(layers):
         settings |= _by_flag(names, layer)

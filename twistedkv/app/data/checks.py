@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import os
+import shlex
 from collections.abc import Mapping
 
 from twisted.logger import Logger
 
-from twistedkv.app.data.urls import RECORD_NAME, former_storage, without_password
+from twistedkv.app.data.urls import RECORD_NAME, former_storage, shown_storage, without_password
+from twistedkv.app.hints import tkv
 from twistedkv.config.options import Config
 from twistedkv.pb.etcdserver_pb2 import Metadata
 from twistedkv.server.ids import META_CLUSTER, META_HISTORY, META_MEMBER
@@ -50,13 +53,30 @@ def check_not_forgotten(config: Config, meta: Meta, wal: Recovered) -> None:
                 now=now,
             )
         return
-    on_purpose = "copy the data there first"
+    on_purpose = _how_to_copy(config, before, is_empty=not applied)
     if not wal.snapshot.index:
         on_purpose += f", or delete {config.data_dir / RECORD_NAME} to have it filled from the log, which is complete"
     raise MismatchError(
         f"this member's data was in {before}, but {now} is {'outdated' if applied else 'empty'}; is --storage missing "
         f"or wrong? To use {now} from now on, {on_purpose}"
     )
+
+
+def _how_to_copy(config: Config, before: str, *, is_empty: bool) -> str:
+    """The command that copies the member's data from ``before`` to its storage. It has no password."""
+    target = shown_storage(config.storage)
+    words = ["storage", "copy", before, target.url]
+    if config.config_file:
+        words.append(f"--config-file={os.path.abspath(config.config_file)}")
+    elif config.encryption_key_file:
+        words.append(f"--encryption-key-file={os.path.abspath(config.encryption_key_file)}")
+    # Commands may contain secrets. tkv finds them in the member's file and variables.
+    has_secrets = not target.is_complete or config.storage_password_command or config.encryption_key_command
+    missing = [] if before.startswith("sqlite:") else ["the first database's user and password"]
+    if has_secrets and not config.config_file:
+        missing.append("this member's password and commands, unless they are in variables")
+    note = f" (add {' and '.join(missing)})" if missing else ""
+    return f"{'' if is_empty else 'empty it, and '}run `{shlex.join([*tkv(), *words])}`{note} first"
 
 
 def check_owner(config: Config, meta: Meta, wal: Recovered, location: WALLocation) -> None:

@@ -18,6 +18,7 @@ from twistedkv.cli.arguments import (
 )
 from twistedkv.cli.command import Command, Group
 from twistedkv.cli.failures import CommandError, Status, as_command_error
+from twistedkv.cli.memberoptions import member_options
 from twistedkv.cli.output import Unquoted, header_fields, id_value, show
 from twistedkv.cli.session import ask, connected, run_connected
 from twistedkv.client import methods
@@ -61,6 +62,7 @@ async def disarm(channel: Channel) -> None:
 @password_command_option
 @ignored_arguments
 @ignored_timeout_option
+@member_options("storage", "storage-password-command")
 def defrag(data_dir: str | None, storage: str, storage_password_command: str) -> None:
     """Release unused disk space. A server may not respond during defragmentation."""
     if data_dir is not None:
@@ -103,7 +105,7 @@ def move_leader(text: str) -> None:
         target = parse_hex_id(text)
 
     async def move(channel: Channel) -> tuple[int, pb.MoveLeaderResponse]:
-        answers, errors = await ask_all(channel, channel.endpoints, get_status, patient=False)
+        answers, errors = await ask_all(channel, channel.known_endpoints, get_status, patient=False)
         for endpoint, status in answers:
             if status.leader == status.header.member_id:
                 async with channel.only(endpoint) as leader:

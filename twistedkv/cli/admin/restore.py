@@ -9,17 +9,21 @@ import shlex
 from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager, ExitStack
 from dataclasses import dataclass, replace
+from datetime import UTC, datetime
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Final
 
 import click
 
+from twistedkv.admin.ages import age_text
 from twistedkv.app.data.offline import check_can_restore, count_keys, restore_member
 from twistedkv.app.data.restoring import Origin, trust_for
-from twistedkv.app.data.urls import without_password
+from twistedkv.app.data.urls import shown_storage
 from twistedkv.app.pki.restoring import ROOT_DAYS, Outcome, RestoredTrust, names_of
 from twistedkv.cli.admin.moments import settled, show_moment
+from twistedkv.cli.failures import CommandError
+from twistedkv.cli.memberoptions import config_file, member_settings, taken_settings
 from twistedkv.cli.output import write_lines
 from twistedkv.cli.terminal import progress
 from twistedkv.config.load import load_config
@@ -27,8 +31,9 @@ from twistedkv.config.options import Config
 from twistedkv.server.backup.archive import Archive, Fetched
 from twistedkv.server.backup.bucket import SCHEME
 from twistedkv.server.backup.location import Location
+from twistedkv.server.backup.names import Backup
 from twistedkv.server.backup.replay import Rebuilt, Restored, rebuilt
-from twistedkv.server.backup.spans import Target, spans_of
+from twistedkv.server.backup.spans import Span, Target, spans_of
 from twistedkv.server.etcdfiles.saved import verify_checksum
 from twistedkv.storage.keyring import Keyring
 from twistedkv.storage.wal.files import WAL
@@ -82,6 +87,7 @@ class _Result:
     restored: Restored | None  # None for a single snapshot
     trust: RestoredTrust
     highest_revision: int  # of all series in the place
+    newest_s: float  # the last time that the restored series can bring back; 0 for a single snapshot
 
 
 def restore_and_report(request: Request, options: Mapping[str, str], bump_revision: int) -> None:
@@ -92,20 +98,37 @@ def restore_and_report(request: Request, options: Mapping[str, str], bump_revisi
     _show_outcome(request, result, is_rehearsal=False)
     if bump_revision and result.restored is not None:
         _warn_of_reused_revisions(result.restored, bump_revision, result.highest_revision)
-    if not config.has_others and "initial-advertise-peer-urls" not in options:  # or we do not know where it listens
-        command = _start_command(config, options, backup_dir=request.name if result.restored else "")
-        click.echo(f"Start the member with:\n  {shlex.join(command)}", err=True)
+    given = {flag: text for flag, text in options.items() if flag not in taken_settings()}  # the member reads the rest
+    if not config.has_others and "initial-advertise-peer-urls" not in given:  # or we do not know where it listens
+        command = _start_command(config, given, backup_dir=request.name if result.restored else "")
+        lacks_password = "storage" in given and not shown_storage(config.storage).is_complete
+        note = " (add the database's password)" if lacks_password else ""
+        click.echo(f"Start the member with{note}:\n  {shlex.join(command)}", err=True)
     if result.trust.has_root:
         _show_root_login(config)
 
 
-def rehearse_and_report(request: Request, options: Mapping[str, str]) -> None:
-    """Create a member in a temporary directory, and load its data."""
+def rehearse_and_report(request: Request, options: Mapping[str, str], max_age_s: float | None = None) -> None:
+    """Create a member in a temporary directory, and load its data. Fails if the backups are too old."""
     with TemporaryDirectory(prefix="twistedkv-verify-") as directory:
         result = _restore(request, {**options, "data-dir": directory}, bump_revision=0, is_rehearsal=True)
         count = count_keys(result.config, request.keyring)
     _show_outcome(request, result, is_rehearsal=True)
+    if max_age_s is not None:
+        age_s = datetime.now(UTC).timestamp() - (result.newest_s or _saved_s(request.name))
+        if age_s > max_age_s:
+            text = f"the newest backup in {request.name} is {age_text(age_s)} old; --max-age is {age_text(max_age_s)}"
+            raise CommandError(text, hint="it can be restored; `tkv doctor` checks the automatic backups")
     write_lines([f"The data in {request.name} can be restored. Keys: {count}."])
+
+
+def _saved_s(name: str) -> float:
+    """When a single snapshot was saved."""
+    if backup := Backup.named(Path(name).name):
+        return backup.taken_s
+    if not Path(name).is_file():
+        raise CommandError(f"the age of {name} is unknown; --max-age needs a file, a directory or s3://BUCKET/PREFIX/")
+    return Path(name).stat().st_mtime
 
 
 def _restore(request: Request, options: Mapping[str, str], *, bump_revision: int, is_rehearsal: bool) -> _Result:
@@ -114,7 +137,7 @@ def _restore(request: Request, options: Mapping[str, str], *, bump_revision: int
     config = load_config(options, {})
     token = config.initial_cluster_token
     restored = origin = None
-    highest_revision = 0
+    spans: list[Span] = []
     source: Fetched | Rebuilt
     with ExitStack() as opened:
         if request.location is not None and request.location.is_whole_place:
@@ -128,7 +151,7 @@ def _restore(request: Request, options: Mapping[str, str], *, bump_revision: int
                 archive, restored.series, is_newest=target == Target(), may_have_own_series=not request.has_none_started
             )
             token = _token_for(token, restored)
-            highest_revision = max((each.end.revision for each in spans_of(archive)), default=0)
+            spans = spans_of(archive)
         else:
             source = opened.enter_context(request.open_single())
         report = opened.enter_context(progress("Restoring"))
@@ -139,7 +162,9 @@ def _restore(request: Request, options: Mapping[str, str], *, bump_revision: int
         config = load_config(options | {"initial-cluster-token": token + trust.digest}, {})
         written = replace(trust, files={}) if is_rehearsal else trust  # TMPDIR is no place for the CA's key
         restore_member(config, source.path, wal_dir, bump_revision=bump_revision, progress=report, trust=written)
-    return _Result(config, restored, trust, highest_revision)
+    ends_ms = [each.end.time_ms for each in spans if each.snapshots and restored and each.series == restored.series]
+    highest_revision = max((each.end.revision for each in spans), default=0)
+    return _Result(config, restored, trust, highest_revision, max(ends_ms, default=0) / 1000)
 
 
 def _token_for(token: str, restored: Restored) -> str:
@@ -189,8 +214,12 @@ def _show_outcome(request: Request, result: _Result, *, is_rehearsal: bool) -> N
 
 def _start_command(config: Config, options: Mapping[str, str], backup_dir: str) -> list[str]:
     words = ["twistedkv", f"--name={config.name}", f"--data-dir={config.data_dir}"]
+    if config_file():
+        words.append(f"--config-file={config_file()}")
     if "storage" in options:
-        words.append(f"--storage={without_password(config.storage)}")
+        words.append(f"--storage={shown_storage(config.storage).url}")
+    elif "storage" in member_settings() and "storage" not in taken_settings():  # the restore has had --storage=""
+        words += ["--storage=", "--log-in-storage=false"]
     if config.log_in_storage:
         words.append("--log-in-storage")
     words += [f"--{flag}={options[flag]}" for flag in _COPIED_OPTIONS if flag in options]

@@ -27,6 +27,14 @@ from twistedkv.cli.arguments import (
 from twistedkv.cli.command import Command, Group, settings
 from twistedkv.cli.failures import CommandError, Status, file_error
 from twistedkv.cli.files import STREAM, is_device, open_output
+from twistedkv.cli.memberoptions import (
+    KEY_OPTIONS,
+    STORAGE_OPTIONS,
+    member_options,
+    member_settings,
+    show_taken_settings,
+)
+from twistedkv.cli.options import Duration
 from twistedkv.cli.output import Unquoted, show, write_lines
 from twistedkv.cli.session import run_connected
 from twistedkv.cli.signals import unwinding_on_signals
@@ -43,6 +51,9 @@ if TYPE_CHECKING:
     from twistedkv.server.backup.location import Location
     from twistedkv.server.backup.spans import Target
     from twistedkv.storage.keyring import Keyring
+
+# Not --initial-cluster and its token, which describe the old cluster.
+_MEMBER_OPTIONS = ("name", "data-dir", "wal-dir", "address", "initial-advertise-peer-urls")
 
 _skip_hash_check_option = click.option(
     "--skip-hash-check", is_flag=True, help="Accept a file without a checksum, such as a stopped etcd's member/snap/db."
@@ -92,6 +103,7 @@ def snapshot() -> None:
     help="Treat FILE as a directory: add a backup, and keep the newest N. 24,7d,4w also keeps days and weeks.",
 )
 @key_options
+@member_options(*KEY_OPTIONS)
 @unwinding_on_signals()
 def save(file: str, keep: Retention | None, **keys: str) -> None:
     """Save the data of a server to FILE, to s3://BUCKET/PREFIX, or to standard output if FILE is "-".
@@ -205,10 +217,11 @@ async def _choose_server(channel: Channel) -> Endpoint:
     """The only endpoint, or the one with the newest data."""
     from twistedkv.cli.admin.servers import newest_server
 
-    if len(channel.endpoints) == 1:
-        return channel.endpoints[0]
-    endpoint = await newest_server(channel)
-    click.echo(f"Saving the data of {endpoint}", err=True)
+    endpoint, *others = channel.known_endpoints
+    if others:
+        endpoint = await newest_server(channel)
+        click.echo(f"Saving the data of {endpoint}", err=True)
+    channel.auto_sync.start()  # a nightly backup makes no call on this channel
     return endpoint
 
 
@@ -239,6 +252,7 @@ snapshot.add_command(list_spans)
 @ignored_timeout_option
 @series_option
 @key_options
+@member_options(*KEY_OPTIONS)
 @unwinding_on_signals()
 def snapshot_status(file: str, series: str, skip_hash_check: bool, **keys: str) -> None:
     """Verify that a snapshot can be restored, and show its hash, revision, number of keys, size and version.
@@ -290,6 +304,7 @@ def snapshot_status(file: str, series: str, skip_hash_check: bool, **keys: str) 
 @click.option("--initial-memory-map-size", metavar="N", type=int, help="Ignored; the database is not memory-mapped.")
 @ignored_timeout_option
 @key_options
+@member_options(*KEY_OPTIONS, *STORAGE_OPTIONS, *_MEMBER_OPTIONS)
 @unwinding_on_signals()
 def restore(
     file: str,
@@ -316,6 +331,9 @@ def restore(
     expiry time. If clients cache or watch keys, use --bump-revision to raise the revision, and the v2 index, above any
     that the clients have seen. If you go back to a moment before an earlier restore, add that restore's bump.
 
+    The member's variables and --config-file supply all options that are not given, except --initial-cluster and its
+    token. For a restore beside that member, override them, as in --storage="".
+
     --ca must have the cluster's current CA. The member gets its key, and the keys in its file `revoked` stay revoked.
     The command refuses a data directory whose pki has another CA.
 
@@ -333,6 +351,9 @@ def restore(
     location, target = _wanted(file, at, rev, index, series)
     from twistedkv.cli.admin.restore import Request, restore_and_report
 
+    show_taken_settings()
+    if not flags["initial_cluster"] and (old := member_settings().get("initial-cluster")):
+        click.echo(f"Ignoring {old.source}: without --initial-cluster, the new cluster has one member", err=True)
     options = _as_options(flags) | {"log-in-storage": str(log_in_storage)}
     keyring = keyring_from(flags)
     request = Request(
@@ -354,17 +375,31 @@ def restore(
 @exact_arguments("PLACE", "snapshot verify requires a directory, s3://BUCKET/PREFIX or a file")
 @_moment_options
 @_ca_option
+@click.option("--max-age", "max_age_s", type=Duration(), help="Fail if the newest backup is older, such as 2h.")
 @ignored_timeout_option
 @key_options
+@member_options(*KEY_OPTIONS)
 @unwinding_on_signals()
 def verify(
-    place: str, at: str | None, rev: int | None, index: int | None, series: str, ca: Path | None, **keys: str
+    place: str,
+    at: str | None,
+    rev: int | None,
+    index: int | None,
+    series: str,
+    ca: Path | None,
+    max_age_s: float | None = None,
+    **keys: str,
 ) -> None:
     """Rehearse a restore, say what it would bring back, and keep nothing.
 
     This restores a member in TMPDIR, and loads its data as a start does. It does not change PLACE. It fails if a
     restore with the same options would fail, and says what would become of the CA.
+
+    With --max-age, it also fails if the backups have stopped. An idle cluster only adds one every --backup-every, so
+    allow more than that. The age of a single snapshot is the time in its name, or else that of the file.
     """
+    if max_age_s is not None and (at is not None or rev or index):
+        raise CommandError("--max-age cannot be used with --at, --rev or --index", Status.BAD_ARGUMENTS)
     location, target = _wanted(place, at, rev, index, series)
     from twistedkv.cli.admin.restore import Request, rehearse_and_report
 
@@ -380,7 +415,7 @@ def verify(
         ca=ca,
     )
     with file_errors():
-        rehearse_and_report(request, _as_options(keys))
+        rehearse_and_report(request, _as_options(keys), max_age_s)
 
 
 def _wanted(
@@ -411,6 +446,7 @@ def _as_options(flags: Mapping[str, str]) -> dict[str, str]:
 @ignored_timeout_option
 @series_option
 @key_options
+@member_options(*KEY_OPTIONS)
 def hashkv(file: str, rev: int, series: str, **keys: str) -> None:
     """Print the hash of the keys and their history in a snapshot, to compare it with other members.
 

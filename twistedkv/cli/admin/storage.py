@@ -21,6 +21,13 @@ from twistedkv.cli.arguments import (
 )
 from twistedkv.cli.command import Group
 from twistedkv.cli.failures import CommandError, Status
+from twistedkv.cli.memberoptions import (
+    KEY_OPTIONS,
+    STORAGE_OPTIONS,
+    member_options,
+    show_taken_settings,
+    with_member_login,
+)
 from twistedkv.cli.output import write_lines
 from twistedkv.cli.signals import unwinding_on_signals
 from twistedkv.cli.terminal import key_count, progress
@@ -46,6 +53,7 @@ def storage() -> None:
 @log_in_storage_option
 @key_options
 @click.option("--wal-dir", metavar="DIR", help="etcd's --wal-dir; for a snapshot, where to create the write-ahead log.")
+@member_options(*KEY_OPTIONS, *STORAGE_OPTIONS)
 def import_data(
     arguments: tuple[str, ...],
     kine: str | None,
@@ -76,6 +84,7 @@ def import_data(
     from twistedkv.config.load import load_config
     from twistedkv.server.etcdfiles.saved import verify_checksum
 
+    show_taken_settings()
     log = Path(wal_dir) if wal_dir else None
     with unwinding_on_signals(), file_errors(), progress("Importing") as report:
         config = load_config(
@@ -108,6 +117,7 @@ def import_data(
 @click.option("--from-password-command", metavar="COMMAND", default="", help="Command that prints FROM's password.")
 @click.option("--storage-password-command", metavar="COMMAND", default="", help="Command that prints TO's password.")
 @key_options
+@member_options(*KEY_OPTIONS)
 def copy(
     source: str,
     target: str,
@@ -128,7 +138,8 @@ def copy(
     A CA in FROM is not copied. Start the member with its old data directory, or copy pki from there. Otherwise the
     member creates a new CA, which your clients do not trust.
 
-    A password for PostgreSQL can be in the URL, in PGPASSWORD or in ~/.pgpass.
+    A password for PostgreSQL can be in the URL, in PGPASSWORD or in ~/.pgpass. For the database that the member's
+    variables or --config-file name, the command takes the password from there.
     """
     from twistedkv.app.data.storagecopy import Storage, copy_storage
     from twistedkv.app.data.urls import shown_storage
@@ -136,8 +147,8 @@ def copy(
     with file_errors(), progress("Copying", "revisions") as report:
         attempt = partial(
             copy_storage,
-            Storage(source, from_password_command),
-            Storage(target, storage_password_command),
+            Storage(*with_member_login(source, from_password_command)),
+            Storage(*with_member_login(target, storage_password_command)),
             data_dir=Path(data_dir) if data_dir else None,
             keyring=keyring_from(keys),
             progress=report,
@@ -160,6 +171,7 @@ def copy(
 @exact_arguments("URL", "storage check needs the URL of a database")
 @password_command_option
 @key_options
+@member_options(*KEY_OPTIONS)
 def check(url: str, storage_password_command: str, **keys: str) -> None:
     """Check a member's database, and explain repairs.
 
@@ -172,7 +184,7 @@ def check(url: str, storage_password_command: str, **keys: str) -> None:
 
     name = without_password(url)
     with file_errors(), progress("Checking", "revisions") as report:
-        backend, keyring = open_backend(url, storage_password_command), keyring_from(keys)
+        backend, keyring = open_backend(*with_member_login(url, storage_password_command)), keyring_from(keys)
 
         def attempt() -> tuple[Content | None, Faults]:
             found = Faults()

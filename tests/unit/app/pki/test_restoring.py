@@ -330,6 +330,13 @@ class EncryptedTests(RestoreCase):
         self.snapshot.write_bytes(self.snapshot.read_bytes()[:-50])
         self.assertEqual(CliRunner().invoke(main, command).exit_code, 1)
 
+    def test_verify_max_age(self) -> None:
+        """Backups that can be restored fail it if the newest one is too old."""
+        command = ["snapshot", "verify", str(self.place), *self.keys, "--max-age=2h"]
+        self.assertIn("--max-age", str(CliRunner().invoke(main, command).exception))
+        self.add_snapshot(SERIES, authority(self.old), time_s=int(real_now().timestamp()) - 3600, revision=8)
+        self.assertEqual(CliRunner().invoke(main, command).exit_code, 0)
+
     def test_signals(self) -> None:
         """All files are as before, also in TMPDIR and in a pki that was there, even if the signal is repeated."""
         self.patch(tempfile, "tempdir", str(self.directory))

@@ -7,6 +7,8 @@ import gzip
 import io
 import json
 import lzma
+import os
+import shlex
 import shutil
 import sqlite3
 import tarfile
@@ -22,7 +24,8 @@ from tests.support.storage.databases import sqlite_at
 from twistedkv.app.data.urls import recorded_storage
 from twistedkv.cli.failures import CommandError
 from twistedkv.cli.main import main
-from twistedkv.config.load import load_config
+from twistedkv.config.load import KNOWN, load_config
+from twistedkv.config.sources import parse_flags
 from twistedkv.raft.messages import ConfState, HardState
 from twistedkv.server.snapshot import restore as restoring
 from twistedkv.server.snapshot.load import load_state
@@ -173,6 +176,28 @@ class RestoreTests(FileCase):
         result = self.run_command("defrag", "--data-dir", str(self.data_dir))
         self.assertIn(str(elsewhere), str(result.exception))
 
+    def test_settings_of_the_member(self) -> None:
+        """The storage is taken from a member's variables or its file, unless an option names another."""
+        file = self.directory / "member.toml"
+        file.write_text(f'storage = "sqlite:///{self.directory}/file.db"\nname = "m7"\n')
+        variable = {"TWISTEDKV_STORAGE": f"sqlite:///{self.directory}/variable.db"}
+        for number, (variables, options, database) in enumerate(
+            (
+                (variable, (), "variable.db"),
+                ({}, (f"--config-file={file}",), "file.db"),
+                ({**variable, "TWISTEDKV_LOG_IN_STORAGE": "true"}, ("--storage=",), "2/twistedkv.db"),
+                ({"ETCD_STORAGE": f"sqlite:///{self.directory}/etcd.db", "ETCD_CONFIG_FILE": str(file)}, (), "etcd.db"),
+            )
+        ):
+            data_dir = self.directory / str(number)
+            command = ["snapshot", "restore", str(self.file), *options]
+            variables = {**variables, "TWISTEDKV_DATA_DIR": str(data_dir)}
+            result = CliRunner().invoke(main, command, env=variables)
+            self.assertEqual(result.exit_code, 0, result.output)
+            self.assertEqual(recorded_storage(data_dir), f"sqlite:///{self.directory / database}")
+            start = parse_flags(KNOWN, shlex.split(result.stderr.splitlines()[-1])[1:])
+            self.assertEqual(load_config(start, variables).storage, recorded_storage(data_dir))
+
     def test_defragmentation(self) -> None:
         """defrag --data-dir shrinks the database of a stopped member, and changes nothing else."""
         self.assertEqual(self.restore().exit_code, 0)
@@ -246,6 +271,12 @@ class ExaminationTests(FileCase):
         self.assertEqual(line, f"{found['hash']:x}, 7, 2, {found['totalSize'] / 1000:.0f} kB, \n")
         hashed = json.loads(self.run_command("hashkv", str(self.file), "--rev", "6", "-w", "json").output)
         self.assertEqual((hashed["hashRevision"], hashed["compactRevision"]), (6, 4))
+
+    def test_max_age_of_a_file(self) -> None:
+        command = ("snapshot", "verify", str(self.file), "--max-age=2h")
+        self.assertEqual(self.run_command(*command).exit_code, 0)
+        os.utime(self.file, (0, self.file.stat().st_mtime - 3 * 3600))
+        self.assertIn("--max-age", str(self.run_command(*command).exception))
 
     def test_status_rejects_what_restore_rejects(self) -> None:
         """That is a wrong or missing checksum, or a record that cannot be read in a file with a correct one."""

@@ -1,0 +1,130 @@
+"""Lets the commands for a member's files and database read the member's variables and configuration file."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Mapping
+from functools import wraps
+from typing import TYPE_CHECKING, Any, Final
+
+import click
+from click.core import ParameterSource
+
+from twistedkv.cli.failures import CommandError, Status
+from twistedkv.cli.options import complete_file
+
+if TYPE_CHECKING:
+    from twistedkv.config.sources import Setting
+
+KEY_OPTIONS: Final = ("encryption-key-file", "encryption-key-command")
+STORAGE_OPTIONS: Final = ("storage", "storage-password-command", "log-in-storage")
+
+_PREFIXES: Final = ("TWISTEDKV_", "ETCD_")
+_SETTINGS: Final = "twistedkv.member_settings"  # keys in the context's meta
+_TAKEN: Final = "twistedkv.taken_settings"
+_FILE: Final = "twistedkv.config_file"
+
+Decorator = Callable[[Callable[..., None]], Callable[..., None]]
+
+
+def member_options(*flags: str) -> Decorator:
+    """Add ``--config-file``. Those of the command's options in ``flags`` that are not given are as for a member."""
+
+    def decorate(command: Callable[..., None]) -> Callable[..., None]:
+        @click.option(
+            "--config-file",
+            metavar="PATH",
+            default="",
+            shell_complete=complete_file,
+            help="The member's configuration file. It and the member's variables supply options that are not given.",
+        )
+        @wraps(command)
+        def with_settings(*arguments: Any, config_file: str, **options: Any) -> None:
+            meta = click.get_current_context().meta
+            meta[_FILE], meta[_SETTINGS] = config_file, _read_settings(config_file)
+            meta[_TAKEN] = _applicable(flags, options)
+            command(*arguments, **options | {_name(flag): _value(flag, each) for flag, each in meta[_TAKEN].items()})
+
+        return with_settings
+
+    return decorate
+
+
+def member_settings() -> Mapping[str, Setting]:
+    """All options in the member's variables and file, by flag."""
+    settings: Mapping[str, Setting] = click.get_current_context().meta.get(_SETTINGS, {})
+    return settings
+
+
+def taken_settings() -> Mapping[str, Setting]:
+    """Those of :func:`member_settings` that the command has got as options."""
+    settings: Mapping[str, Setting] = click.get_current_context().meta.get(_TAKEN, {})
+    return settings
+
+
+def config_file() -> str:
+    """The value of ``--config-file``."""
+    return str(click.get_current_context().meta.get(_FILE, ""))
+
+
+def show_taken_settings() -> None:
+    """Say which settings decide where the command writes. Their values may be secret."""
+    if sources := [each.source for each in taken_settings().values()]:
+        click.echo(f"Using {', '.join(sources)}", err=True)
+
+
+def with_member_login(url: str, password_command: str) -> tuple[str, str]:
+    """A database's URL and password command. If it is the member's, the member's settings add what they lack."""
+    from twistedkv.app.data.urls import shown_storage, storage_place  # slow to import
+
+    settings = member_settings()
+    if "storage" not in settings or storage_place(settings["storage"].text) != storage_place(url):
+        return url, password_command
+    if not password_command and "storage-password-command" in settings:
+        password_command = settings["storage-password-command"].text
+    own = settings["storage"].text
+    try:
+        return own if shown_storage(own).url == url else url, password_command
+    except ValueError:  # opening it explains what is wrong
+        return url, password_command
+
+
+def _read_settings(config_file: str) -> dict[str, Setting]:
+    if not config_file and not any(name.startswith(_PREFIXES) for name in os.environ):
+        return {}
+    from twistedkv.config.files import read_file  # slow to import
+    from twistedkv.config.load import KNOWN
+    from twistedkv.config.sources import ConfigError, gather
+
+    try:
+        settings = gather(KNOWN, {"config-file": config_file} if config_file else {}, os.environ, read_file)
+    except ConfigError as error:
+        raise CommandError(str(error), Status.BAD_ARGUMENTS) from error
+    return {flag: each for flag, each in settings.items() if each.text}
+
+
+def _applicable(flags: tuple[str, ...], options: Mapping[str, Any]) -> dict[str, Setting]:
+    """The member's settings for the options that are not given, unless they belong to something else that is."""
+    source_of = click.get_current_context().get_parameter_source
+    settings = member_settings()
+    left_out = {flag for flag in flags if source_of(_name(flag)) is ParameterSource.COMMANDLINE}
+    if left_out.intersection(KEY_OPTIONS):
+        left_out.update(KEY_OPTIONS)
+    if "storage" in left_out and "storage" in settings and options["storage"] != settings["storage"].text:
+        left_out.update(STORAGE_OPTIONS)
+    return {flag: settings[flag] for flag in flags if flag in settings and flag not in left_out}
+
+
+def _name(flag: str) -> str:
+    return flag.replace("-", "_")
+
+
+def _value(flag: str, setting: Setting) -> str | bool:
+    if flag != "log-in-storage":
+        return setting.text
+    from twistedkv.config.types import BOOL
+
+    try:
+        return bool(BOOL.parse(setting.text))
+    except ValueError:
+        raise CommandError(f"{setting.source} must be true or false", Status.BAD_ARGUMENTS) from None
