@@ -48,7 +48,7 @@ COMMANDS: Final = {
     "import": LazyCommand(
         "keyspace.transfer:import_", "Import keys from a JSON, YAML, TOML, INI or .env file.", _BROWSE
     ),
-    "member": LazyCommand("admin.members:member", "Add, remove and update members.", _CLUSTER),
+    "member": LazyCommand("membership.commands:member", "Add, remove and update members.", _CLUSTER),
     "endpoint": LazyCommand(
         "admin.endpoints:endpoint", "Show the health, status or data hash of each server.", _CLUSTER
     ),

@@ -10,6 +10,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from twistedkv.pb import rpc_pb2 as pb
+from twistedkv.pb.certificates_pb2 import Issued
 
 REPLICA_SUFFIX: Final = "@replica"
 
@@ -27,6 +28,12 @@ def plain_name(name: str) -> str:
 def is_replica(name: str, is_learner: bool) -> bool:
     """Whether a listed member is a replica. A learner that has never started is not."""
     return is_learner and name.endswith(REPLICA_SUFFIX)
+
+
+def is_to_vote(name: str, issued: Iterable[Issued]) -> bool:
+    """Whether, by the newest invitation for this name, ``member add`` has added a learner in place of a voter."""
+    invitations = (each for each in issued if each.use == Issued.MEMBER_INVITATION and each.name == name)
+    return max(((each.expires, each.promotes) for each in invitations), default=(0, False))[1]
 
 
 def start_settings(

@@ -47,7 +47,7 @@ class Predecessor(_message.Message):
     def __init__(self, certificate: _Optional[bytes] = ..., cross_certificate: _Optional[bytes] = ...) -> None: ...
 
 class Issued(_message.Message):
-    __slots__ = ("key", "name", "use", "issuer", "expires", "member", "is_revoked", "redeemed_by")
+    __slots__ = ("key", "name", "use", "issuer", "expires", "member", "is_revoked", "redeemed_by", "promotes")
     class Use(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
         __slots__ = ()
         CLIENT: _ClassVar[Issued.Use]
@@ -68,6 +68,7 @@ class Issued(_message.Message):
     MEMBER_FIELD_NUMBER: _ClassVar[int]
     IS_REVOKED_FIELD_NUMBER: _ClassVar[int]
     REDEEMED_BY_FIELD_NUMBER: _ClassVar[int]
+    PROMOTES_FIELD_NUMBER: _ClassVar[int]
     key: str
     name: str
     use: Issued.Use
@@ -76,7 +77,8 @@ class Issued(_message.Message):
     member: int
     is_revoked: bool
     redeemed_by: str
-    def __init__(self, key: _Optional[str] = ..., name: _Optional[str] = ..., use: _Optional[_Union[Issued.Use, str]] = ..., issuer: _Optional[str] = ..., expires: _Optional[int] = ..., member: _Optional[int] = ..., is_revoked: _Optional[bool] = ..., redeemed_by: _Optional[str] = ...) -> None: ...
+    promotes: bool
+    def __init__(self, key: _Optional[str] = ..., name: _Optional[str] = ..., use: _Optional[_Union[Issued.Use, str]] = ..., issuer: _Optional[str] = ..., expires: _Optional[int] = ..., member: _Optional[int] = ..., is_revoked: _Optional[bool] = ..., redeemed_by: _Optional[str] = ..., promotes: _Optional[bool] = ...) -> None: ...
 
 class Progress(_message.Message):
     __slots__ = ("member", "authority", "stage", "keys", "connected", "go_programs", "sends_cross_certificates")
@@ -117,19 +119,21 @@ class Change(_message.Message):
     def __init__(self, records: _Optional[_Iterable[_Union[Record, _Mapping]]] = ...) -> None: ...
 
 class InviteRequest(_message.Message):
-    __slots__ = ("name", "is_member", "public_key", "allows_loopback")
+    __slots__ = ("name", "is_member", "public_key", "allows_loopback", "promotes")
     NAME_FIELD_NUMBER: _ClassVar[int]
     IS_MEMBER_FIELD_NUMBER: _ClassVar[int]
     PUBLIC_KEY_FIELD_NUMBER: _ClassVar[int]
     ALLOWS_LOOPBACK_FIELD_NUMBER: _ClassVar[int]
+    PROMOTES_FIELD_NUMBER: _ClassVar[int]
     name: str
     is_member: bool
     public_key: bytes
     allows_loopback: bool
-    def __init__(self, name: _Optional[str] = ..., is_member: _Optional[bool] = ..., public_key: _Optional[bytes] = ..., allows_loopback: _Optional[bool] = ...) -> None: ...
+    promotes: bool
+    def __init__(self, name: _Optional[str] = ..., is_member: _Optional[bool] = ..., public_key: _Optional[bytes] = ..., allows_loopback: _Optional[bool] = ..., promotes: _Optional[bool] = ...) -> None: ...
 
 class Invitation(_message.Message):
-    __slots__ = ("name", "is_member", "endpoints", "pins", "certificate", "secret", "is_replica")
+    __slots__ = ("name", "is_member", "endpoints", "pins", "certificate", "secret", "is_replica", "stays_learner")
     NAME_FIELD_NUMBER: _ClassVar[int]
     IS_MEMBER_FIELD_NUMBER: _ClassVar[int]
     ENDPOINTS_FIELD_NUMBER: _ClassVar[int]
@@ -137,6 +141,7 @@ class Invitation(_message.Message):
     CERTIFICATE_FIELD_NUMBER: _ClassVar[int]
     SECRET_FIELD_NUMBER: _ClassVar[int]
     IS_REPLICA_FIELD_NUMBER: _ClassVar[int]
+    STAYS_LEARNER_FIELD_NUMBER: _ClassVar[int]
     name: str
     is_member: bool
     endpoints: _containers.RepeatedScalarFieldContainer[str]
@@ -144,7 +149,8 @@ class Invitation(_message.Message):
     certificate: bytes
     secret: bytes
     is_replica: bool
-    def __init__(self, name: _Optional[str] = ..., is_member: _Optional[bool] = ..., endpoints: _Optional[_Iterable[str]] = ..., pins: _Optional[_Iterable[bytes]] = ..., certificate: _Optional[bytes] = ..., secret: _Optional[bytes] = ..., is_replica: _Optional[bool] = ...) -> None: ...
+    stays_learner: bool
+    def __init__(self, name: _Optional[str] = ..., is_member: _Optional[bool] = ..., endpoints: _Optional[_Iterable[str]] = ..., pins: _Optional[_Iterable[bytes]] = ..., certificate: _Optional[bytes] = ..., secret: _Optional[bytes] = ..., is_replica: _Optional[bool] = ..., stays_learner: _Optional[bool] = ...) -> None: ...
 
 class InviteResponse(_message.Message):
     __slots__ = ("header", "invitation")

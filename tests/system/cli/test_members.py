@@ -1,4 +1,4 @@
-"""``member replace`` and ``member settings``."""
+"""``member add``, ``replace``, ``settings`` and ``update``."""
 
 from __future__ import annotations
 
@@ -21,14 +21,14 @@ class MemberTests(MemberScenarios, CommandCase):
         first, _, third = cluster.members
         old_id = cluster.id_of(third)
         command = ("member", "replace", "m3", "m3", f"--peer-urls={third.peer_url}")
-        ended = ctl(first, *command)
+        ended = ctl(first, *command[:3])  # the others are the defaults
         self.assertEqual((ended.status, ended.stdout), (1, b""))
         self.assertRegex(ended.stderr, rb"^Error: m3 \([0-9a-f]+\) is running at this peer URL")
         self.assertEqual(cluster.id_of(third), old_id)
 
         third.kill9()
         shutil.rmtree(third.directory / "data")
-        interrupted = ctl(first, *command, "--timeout=0s")
+        interrupted = ctl(first, *command[:3], "--timeout=0s")
         self.assertEqual((interrupted.status, interrupted.stdout), (1, b""))
         self.assertIn(b'ETCD_INITIAL_CLUSTER_STATE="existing"', interrupted.stderr)
         third.cluster_state = "existing"
@@ -50,6 +50,19 @@ class MemberTests(MemberScenarios, CommandCase):
         self.assertEqual((ended.status, ended.stdout), (1, b""))
         self.assertRegex(ended.stderr, rb"^Error: cannot replace m1 \([0-9a-f]+\): m3 \([0-9a-f]+\) does not respond")
         self.assertNotIn(b"127.0.0.1:1,", ctl(cluster.members[0], "member", "list").stdout)
+
+    def test_second_voter(self) -> None:
+        """Without invitations, adding a second voter warns of the lost quorum, and names the ways out."""
+        (self.server,) = self.start(TwistedkvProcess, plaintext=True)
+        ended = ctl(self.server, "member", "add", "m2", "--peer-urls=http://127.0.0.1:1")
+        self.assertRegex(ended.stdout, rb"\AMember +\w+ added to cluster")
+        self.assertRegex(ended.stderr, rb"quorum.*--force-new-cluster.*--learner")
+
+    def test_update_by_name(self) -> None:
+        (self.server,) = self.start(TwistedkvProcess, plaintext=True)
+        (member,) = self.tkv_json("member", "list")["members"]
+        self.tkv("member", "update", member["name"], "--peer-urls=http://127.0.0.1:1")
+        self.assertEqual(self.tkv_json("member", "list")["members"][0]["peerURLs"], ["http://127.0.0.1:1"])
 
     def test_settings_again(self) -> None:
         """The settings that `member add` has printed can be shown again until the member starts."""

@@ -7,7 +7,7 @@ its URL. An interrupted replacement continues when it is started again: :class:`
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -43,7 +43,7 @@ from twistedkv.pb import rpc_pb2 as pb
 _DISCONNECT_S: Final = 15.0  # for the leader to notice that a machine is down
 _SETTLE_S: Final = 60.0  # for the cluster to accept the next change
 _V2_KEYS: Final = "gets no data until the v2 keys are deleted"
-_V2_COMMANDS: Final = "'v2 export', then 'v2 delete'"
+_V2_COMMANDS: Final = "`tkv v2 export`, then `tkv v2 delete`"
 _PEERS: Final = "etcd_network_active_peers"
 
 
@@ -73,7 +73,7 @@ class ReplacementPlan:
         if old is None and old_text != new_name:  # it may be a typing error
             raise MembershipError(
                 f"no member has the ID or name {old_text}; the members are {names_of(cluster.members)}. If it has "
-                f"already been removed, run '{replacement_command(new_name, urls)}' to add the new member"
+                f"already been removed, run `{replacement_command(new_name, urls)}` to add the new member"
             )
         if old is not None and old == owner:
             if old.isLearner and (not old.name or old.ID in cluster.answers):
@@ -96,6 +96,27 @@ class ReplacementPlan:
         return cls(old, owner)
 
 
+def with_defaults(
+    members: Sequence[pb.Member], old_text: str, new_name: str, urls: Sequence[str]
+) -> tuple[str, str, Sequence[str]]:
+    """The arguments for :func:`replace_member`. An empty name or list of URLs means those of the old member.
+
+    Raises:
+        MembershipError: they are not known.
+    """
+    if new_name and urls:
+        return old_text, new_name, urls
+    old = find_member(members, old_text)
+    if old is not None and old.name:
+        return old_text, new_name or plain_name(old.name), urls or list(old.peerURLs)
+    waiting = [each.peerURLs for each in members if not each.name and each.isLearner]
+    command = replacement_command(new_name or old_text, urls or (waiting[0] if len(waiting) == 1 else ["URL"]))
+    raise MembershipError(
+        f"no member that has been started has the ID or name {old_text}; the members are {names_of(members)}. If it "
+        f"has already been removed, run `{command}` to add the new member"
+    )
+
+
 class Replaced(NamedTuple):
     """The result of a replacement."""
 
@@ -112,7 +133,7 @@ async def replace_member(
     *,
     timeout_s: float,
     report: Callable[[str], None],
-    on_added: Callable[[pb.MemberAddResponse], None],
+    on_added: Callable[[pb.MemberAddResponse], Awaitable[None] | None],
 ) -> Replaced:
     """Replace a member, or continue an interrupted replacement.
 
@@ -146,8 +167,8 @@ async def replace_member(
         new = added.member
         if new.name:
             report(f"Waiting for {name_of(new)} to catch up")
-        else:
-            on_added(added)
+        elif (showing := on_added(added)) is not None:
+            await showing
         response = await _promote_when_ready(channel, new, new_name, old, timeout_s, report)
     if old is not None:
         response = await retry(channel, _SETTLE_S, partial(remove_once, channel, old))
@@ -169,7 +190,7 @@ async def _add(
     try:
         return await retry(channel, _SETTLE_S, partial(_add_or_find, channel, new, urls))
     except KVError as error:
-        resume = f"; to continue, run '{replacement_command(name, urls)}'" if removed else ""
+        resume = f"; to continue, run `{replacement_command(name, urls)}`" if removed else ""
         raise MembershipError(f"cannot add {name}: {error.text}{resume}") from error
 
 
@@ -205,8 +226,8 @@ async def _promote_when_ready(
     except KVError as error:
         then = f" and remove {name_of(old)}" if old is not None else ""
         raise MembershipError(
-            f"{name} is still a learner: {error.text}; when it has caught up, run 'member promote {new.ID:x}'{then}, "
-            f"or run 'member remove {new.ID:x}' to give up"
+            f"{name} is still a learner: {error.text}; when it has caught up, run `tkv member promote {new.ID:x}`"
+            f"{then}, or run `tkv member remove {new.ID:x}` to give up"
         ) from error
     report(f"{name} has caught up and has been promoted")
     return response

@@ -202,7 +202,9 @@ class _Assembly:
     def add_certificates(self) -> None:
         """Watch the expiry of the certificates, and build the parts that manage them."""
         contexts = self._tls_contexts()
-        self._dates = CertificateDates(_certificate_files(self._config), self._reactor, self._platform.wall_s, contexts)
+        self._dates = CertificateDates(
+            _certificate_files(self._config), self._reactor, self._platform.wall_s, contexts, self._ports.certificates
+        )
         self._tree.add("certificate-expiry", self._dates)
         self._managed = build_certificates(
             self._member,
@@ -244,7 +246,7 @@ class _Assembly:
         """Start the register of certificates. A member that has joined by invitation then becomes a voter."""
         self._tree.add("certificate-register", self._managed.keeper)
         await self._tree.start_children()
-        if asks_for_vote(self._config):
+        if asks_for_vote(self._config, self._member.state.applier.register.all_issued()):
             await self._managed.become_voter()
 
     def include_metrics(self) -> None:

@@ -84,8 +84,8 @@ def _say(text: str) -> None:
     click.echo(text, err=True)
 
 
-async def _invite(channel: Channel, request: pb.InviteRequest) -> pb.Invitation:
-    """The secret is created here, so that no member ever has it."""
+async def create_invitation(channel: Channel, request: pb.InviteRequest) -> pb.Invitation:
+    """Have the cluster issue an invitation. Its secret is created here, so that no member ever has it."""
     from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
     secret = Ed25519PrivateKey.generate()
@@ -124,7 +124,7 @@ async def invite_member(channel: Channel, name: str, replica: bool, local: bool)
     if not _is_member_name(name):
         text = f"a member cannot have the name {name!r}; use letters, digits and dashes"
         raise CommandError(text, Status.BAD_ARGUMENTS)
-    invitation = await _invite(channel, pb.InviteRequest(name=name, is_member=True, allows_loopback=local))
+    invitation = await create_invitation(channel, pb.InviteRequest(name=name, is_member=True, allows_loopback=local))
     invitation.is_replica = replica
     line = "twistedkv --join {} --replica" if replica else "twistedkv --join {}"
     where = "with ports of its own, such as those of --address=127.0.0.2" if local else f"on the machine of {name}"
@@ -148,7 +148,7 @@ async def invite_user(channel: Channel, name: str) -> None:
 
     Any user but root is created if it does not exist, without a password or roles. Invite it once for each machine.
     """
-    invitation = await _invite(channel, pb.InviteRequest(name=name))
+    invitation = await create_invitation(channel, pb.InviteRequest(name=name))
     if name != "root":  # which needs a password for the day on which its certificate is lost
         with suppress(UserExistsError):
             await channel.unary(

@@ -95,7 +95,7 @@ class Invitations:
         # By the clock alone: an invitation that allowed for a wrong clock could be a valid secret for years.
         certificate = self._trust.issuer(for_client=True).invite(public_key, self._span().now, INVITATION_LIFE)
         issued = described(certificate)
-        issued.name = request.name
+        issued.name, issued.promotes = request.name, request.promotes
         issued.use = pb.Issued.MEMBER_INVITATION if request.is_member else pb.Issued.USER_INVITATION
         if self._register.issued(issued.key) is not None:
             raise invalid("an invitation needs a new key")
@@ -116,7 +116,7 @@ class Invitations:
         if not request.allows_loopback and self._is_only_local():
             raise refusal(
                 "other machines cannot reach this member, which listens only on loopback; restart it with --address "
-                "and its IP address, or use `member invite --local` for a member on this machine"
+                "and its IP address, or use `tkv member invite NAME --local` for a member on this machine"
             )
         # A single member may have got its address only at a restart, so the cluster still has the old one.
         peer_urls = [str(url) for url in self._own_peer_urls]

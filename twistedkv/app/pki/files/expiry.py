@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
+from functools import lru_cache
 from pathlib import Path
 from typing import Final
 
@@ -13,12 +14,15 @@ from prometheus_client.registry import Collector
 from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 
+from twistedkv.protocols.tls.certificates import common_name
 from twistedkv.protocols.tls.contexts import CertificateError
 from twistedkv.protocols.tls.layer import ClientContext, ServerContext
 from twistedkv.waiting.periodic import PeriodicTask
 
 DAY_S: Final = 86_400.0
 WARNED_DAYS: Final = 30
+
+_MAX_CLIENTS: Final = 20
 
 _log = Logger()
 
@@ -30,6 +34,7 @@ class CertificateDates(PeriodicTask, Collector):
         files: each may have several certificates; the first one that expires counts.
         wall_s: returns the time of day.
         contexts: TLS contexts that have loaded some of the files. A changed file counts once they use it.
+        connected_clients: returns the certificates of the open connections, in DER.
     """
 
     def __init__(
@@ -38,11 +43,13 @@ class CertificateDates(PeriodicTask, Collector):
         clock: IReactorTime,
         wall_s: Callable[[], float],
         contexts: Iterable[ServerContext | ClientContext] = (),
+        connected_clients: Callable[[], Iterable[bytes]] = tuple,
     ) -> None:
         super().__init__(clock, DAY_S)
         self._files = sorted(set(files) - {""})
         self._wall_s = wall_s
         self._contexts = tuple(contexts)
+        self._connected_clients = connected_clients
 
     def startService(self) -> None:
         """Check the certificates now, and then once a day."""
@@ -50,7 +57,7 @@ class CertificateDates(PeriodicTask, Collector):
         self.check_now()
 
     def collect(self) -> Iterator[Metric]:
-        """Return the metric."""
+        """Return the metrics."""
         family = GaugeMetricFamily(
             "twistedkv_certificate_expiration_timestamp_seconds",
             "The earliest expiry time of the certificates in a file, in seconds since 1970.",
@@ -60,6 +67,15 @@ class CertificateDates(PeriodicTask, Collector):
         for file in self._files:
             with suppress(OSError, ValueError):  # the daily check logs it
                 family.add_metric([file], _end_s(file, in_use))
+        yield family
+        family = GaugeMetricFamily(
+            "twistedkv_client_certificate_expiration_timestamp_seconds",
+            "The expiry time of a connected client's certificate, in seconds since 1970. Only for the first 20 "
+            "names that expire within 30 days.",
+            labels=["client"],
+        )
+        for name, end_s in self._expiring_clients().items():
+            family.add_metric([name], end_s)
         yield family
 
     def check(self) -> None:
@@ -76,6 +92,15 @@ class CertificateDates(PeriodicTask, Collector):
             elif days < WARNED_DAYS:
                 _log.warn("the certificate {file} expires in {days} days", file=file, days=int(days))
 
+    def _expiring_clients(self) -> dict[str, float]:
+        """The earliest expiry times of the connected clients that expire soon, by name."""
+        limit_s = self._wall_s() + WARNED_DAYS * DAY_S
+        found: dict[str, float] = {}
+        for end_s, name in sorted(filter(None, map(_end_and_name, self._connected_clients()))):
+            if end_s < limit_s and len(found) < _MAX_CLIENTS:
+                found.setdefault(name, end_s)
+        return found
+
     def _in_use(self) -> dict[str, bytes]:
         """The content of the files that a TLS context has loaded."""
         found: dict[str, bytes] = {}
@@ -83,6 +108,18 @@ class CertificateDates(PeriodicTask, Collector):
             with suppress(CertificateError):  # nothing could be loaded yet
                 found.update(context.certificates())
         return found
+
+
+@lru_cache(maxsize=16_384)
+def _end_and_name(certificate: bytes) -> tuple[float, str] | None:
+    """None for no certificate, and for one that is short-lived by design, such as an invitation."""
+    try:
+        parsed = x509.load_der_x509_certificate(certificate)
+        end_s = parsed.not_valid_after_utc.timestamp()
+        is_short_lived = end_s - parsed.not_valid_before_utc.timestamp() < 2 * WARNED_DAYS * DAY_S
+        return None if is_short_lived else (end_s, common_name(parsed) or parsed.subject.rfc4514_string())
+    except ValueError:
+        return None
 
 
 def _end_s(file: str, in_use: Mapping[str, bytes]) -> float:

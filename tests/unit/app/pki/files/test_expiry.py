@@ -11,9 +11,11 @@ from twisted.internet.task import Clock
 from twisted.logger import globalLogPublisher
 from twisted.trial.unittest import SynchronousTestCase
 
+from twistedkv.app.pki.files.directory import read_certificate
 from twistedkv.app.pki.files.expiry import DAY_S, CertificateDates
 from twistedkv.app.pki.files.issuing import ensure_certificates
 from twistedkv.protocols.tls.contexts import TLSConfig
+from twistedkv.protocols.tls.issued import DER
 from twistedkv.protocols.tls.layer import ServerContext
 
 START = datetime.datetime(2026, 1, 1, tzinfo=datetime.UTC)
@@ -65,6 +67,15 @@ class CertificateDatesTests(SynchronousTestCase):
         self.assertEqual(len(self.lines), 1)
         self.assertIn(f"cannot read the certificate {unreadable}: ", self.lines[0])
 
+    def test_connected_clients(self) -> None:
+        """A connected client is named in the last 30 days of its certificate."""
+        connected = [b"", read_certificate(self.made.client).public_bytes(DER)]
+        dates = CertificateDates((), self.clock, lambda: START.timestamp() + self.clock.seconds(), (), connected.copy)
+        for days, expected in ((334, []), (2, [({"client": "twistedkv-client"}, START.timestamp() + 365 * DAY_S)])):
+            self.clock.advance(days * DAY_S)
+            _, family = dates.collect()
+            self.assertEqual([(each.labels, each.value) for each in family.samples], expected)
+
     def test_renewal(self) -> None:
         """The metric has the new dates as soon as the new files are used, which takes both certificate and key."""
         server, authority = self.made.server, self.made.ca
@@ -73,7 +84,7 @@ class CertificateDatesTests(SynchronousTestCase):
 
         def ends() -> list[datetime.datetime]:
             """The authority's comes first."""
-            (family,) = dates.collect()
+            family, _ = dates.collect()
             return [datetime.datetime.fromtimestamp(sample.value, datetime.UTC) for sample in family.samples]
 
         old = ends()

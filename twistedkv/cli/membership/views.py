@@ -37,8 +37,11 @@ def show_members(response: pb.MemberListResponse) -> None:
 
 def show_added(response: pb.MemberAddResponse, name: str, peer_urls: str, replica: bool) -> None:
     show(response, added_lines(response, name, peer_urls, replica), _with_hex_ids(response))
-    if replica:
-        click.echo(_START_REPLICA.format(peer_urls=peer_urls), err=True)
+
+
+def show_replica_start(peer_urls: str) -> None:
+    """Say how to start a replica that has no invitation."""
+    click.echo(_START_REPLICA.format(peer_urls=peer_urls), err=True)
 
 
 def show_changed(response: MemberResponse, identity: int, change: str) -> None:

@@ -1,28 +1,42 @@
 """``member``: lists and changes the members of a cluster.
 
 As in etcdctl, each command except ``replace`` sends one request for a change, and leaves the checks to the server.
-Only ``add`` checks the name itself, because its request has none.
+Only ``add`` checks the name itself, because its request has none, and the quorum, which the server lets a single member
+lose. Standard output is that of etcdctl; all else goes to standard error.
 """
 
 from __future__ import annotations
 
 import re
+import sys
+from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
 import click
 
-from twistedkv.cli.admin.memberviews import added_lines, show_added, show_changed, show_members, show_start_settings
 from twistedkv.cli.admin.register import invite_member
 from twistedkv.cli.arguments import consistency_option, exact_arguments, ignored_arguments, parse_hex_id
 from twistedkv.cli.command import Group
 from twistedkv.cli.failures import CommandError, Status, as_command_error
+from twistedkv.cli.membership.joining import JoinOffer, offer_to_join
+from twistedkv.cli.membership.views import (
+    added_lines,
+    show_added,
+    show_changed,
+    show_members,
+    show_replica_start,
+    show_start_settings,
+)
 from twistedkv.cli.options import Duration
 from twistedkv.cli.output import quoted
 from twistedkv.cli.session import ask, connected, run_connected
+from twistedkv.cli.terminal import prompting
 from twistedkv.client import methods
+from twistedkv.config.addresses import is_local
 from twistedkv.config.joining import plain_name
+from twistedkv.config.urls import parse_url
 from twistedkv.errors import KVError, LearnerNotReadyError
 from twistedkv.gocompat.urls import URLsError, check_urls
 from twistedkv.pb import rpc_pb2 as pb
@@ -50,8 +64,16 @@ member.add_command(invite_member)
 @_peer_urls_option
 @click.option("--learner", is_flag=True, help="Add the member as a learner, which has no vote.")
 @click.option("--replica", is_flag=True, help="Add the member as a replica: a learner that serves all requests.")
-def add(arguments: tuple[str, ...], peer_urls: str, learner: bool, replica: bool) -> None:
-    """Add a member and print its startup settings."""
+@click.option("--yes", is_flag=True, help="Do not ask if the cluster would lose its quorum.")
+def add(arguments: tuple[str, ...], peer_urls: str, learner: bool, replica: bool, yes: bool = False) -> None:
+    """Add a member and print its startup settings.
+
+    In a cluster with its own CA, standard error also has the command that starts the member on an empty machine, as
+    from `member invite`.
+
+    A single member has no quorum from the moment a second one is added until that runs. So with its own CA, it adds a
+    learner, which gets its vote when it has caught up. Otherwise the command warns, and asks on a terminal.
+    """
     if not arguments:
         raise CommandError("member name not provided", Status.BAD_ARGUMENTS)
     if len(arguments) > 1:
@@ -59,40 +81,83 @@ def add(arguments: tuple[str, ...], peer_urls: str, learner: bool, replica: bool
         hints = "".join(f", did you mean --peer-urls={url}" for url in urls)
         raise CommandError(f"too many arguments{hints}", Status.BAD_ARGUMENTS)
     request = pb.MemberAddRequest(peerURLs=_parse_peer_urls(peer_urls), isLearner=learner or replica)
-    response = run_connected(lambda channel: _add_as(channel, arguments[0], request))
-    show_added(response, arguments[0], peer_urls, replica)
+    name = arguments[0]
+    response, offer = run_connected(lambda channel: _add_as(channel, name, request, asks=not yes))
+    is_deferred = response.member.isLearner and not (learner or replica)
+    response.member.isLearner = learner or replica  # etcdctl's output for these arguments
+    show_added(response, name, peer_urls, replica)
+    if is_deferred:
+        click.echo(
+            f"\nTo keep the quorum, {name} is a learner until it has caught up. twistedkv then votes by itself; for "
+            f"etcd, run `tkv member promote {response.member.ID:x}`.",
+            err=True,
+        )
+    offer.show(response.members, replica=replica, stays_learner=learner and not replica)
+    if replica and offer.invitation is None:
+        show_replica_start(peer_urls)
 
 
-async def _add_as(channel: Channel, name: str, request: pb.MemberAddRequest) -> pb.MemberAddResponse:
-    """Add a member, unless another one has its name."""
+async def _add_as(
+    channel: Channel, name: str, request: pb.MemberAddRequest, *, asks: bool
+) -> tuple[pb.MemberAddResponse, JoinOffer]:
+    """Add and invite a member, unless another one has its name."""
     # The first list needs no quorum, so that the request gets the server's own refusal if there is none.
-    if await _has_member(channel, name, linearizable=False) and await _has_member(channel, name, linearizable=True):
+    members = await _members(channel, linearizable=False)
+    if _has_name(members, name) and _has_name(await _members(channel, linearizable=True), name):
         raise CommandError(f"the cluster already has a member {name}; choose another name, or remove it first")
-    return await channel.unary(methods.MEMBER_ADD, request)
+    loses_quorum = not request.isLearner and sum(not each.isLearner for each in members) == 1
+    offer = await offer_to_join(channel, name, request.peerURLs, promotes=loses_quorum)
+    if loses_quorum and offer.invitation is not None:
+        request.isLearner = True  # redeeming the invitation takes a quorum
+    elif loses_quorum:
+        is_unreachable = all(is_local(parse_url(url)) for each in members for url in each.peerURLs)
+        if offer.refusal and is_unreachable and not all(map(is_local, offer.peer_urls)):
+            raise CommandError(offer.refusal)
+        _warn_of_lost_quorum(name, asks=asks)
+    return await channel.unary(methods.MEMBER_ADD, request), offer
 
 
-async def _has_member(channel: Channel, name: str, *, linearizable: bool) -> bool:
-    listed = await channel.unary(methods.MEMBER_LIST, pb.MemberListRequest(linearizable=linearizable))
-    return any(each.name and plain_name(each.name) == plain_name(name) for each in listed.members)
+def _warn_of_lost_quorum(name: str, *, asks: bool) -> None:
+    click.echo(
+        f"Warning: the cluster will have no quorum, and serve no clients, until {name} runs. If {name} cannot start, "
+        "restart the first member once with --force-new-cluster. To avoid the outage, add --learner, and run "
+        f"`tkv member promote {name}` when it has started.",
+        err=True,
+    )
+    if asks and sys.stdin.isatty() and sys.stdout.isatty():
+        with prompting():
+            if not click.confirm(f"Add {name} as a voting member?", err=True):
+                raise CommandError("no member was added")
+
+
+async def _members(channel: Channel, *, linearizable: bool) -> Sequence[pb.Member]:
+    return (await channel.unary(methods.MEMBER_LIST, pb.MemberListRequest(linearizable=linearizable))).members
+
+
+def _has_name(members: Sequence[pb.Member], name: str) -> bool:
+    return any(each.name and plain_name(each.name) == plain_name(name) for each in members)
 
 
 @member.command("settings", example="member settings m4")
 @exact_arguments("NAME", "member name not provided")
 @_peer_urls_option
 @click.option("--replica", is_flag=True, help="The member is to be a replica.")
-def show_settings(name: str, peer_urls: str, replica: bool) -> None:
+@connected
+async def show_settings(channel: Channel, name: str, peer_urls: str, replica: bool) -> None:
     """Reprint the startup settings of a newly added member.
 
-    These are the settings that `member add` printed. NAME is the name that the member will have. If several members
-    have not started yet, select one with --peer-urls.
+    These are the settings that `member add` printed, with a new invitation if the cluster has its own CA. NAME is the
+    name that the member will have. If several members have not started yet, select one with --peer-urls.
     """
-    members = ask(methods.MEMBER_LIST, pb.MemberListRequest(linearizable=True)).members
+    members = await _members(channel, linearizable=True)
     waiting = [each for each in members if not each.name]
     found = [each for each in waiting if not peer_urls or set(each.peerURLs) == set(peer_urls.split(","))]
     if len(found) != 1:
         urls = " or ".join(f"--peer-urls={','.join(each.peerURLs)}" for each in waiting)
         raise CommandError(f"specify which member you mean: {urls}" if urls else "all members have started")
     show_start_settings(members, found[0], name, replica)
+    offer = await offer_to_join(channel, name, found[0].peerURLs, promotes=None)
+    offer.show(members, replica=replica, stays_learner=found[0].isLearner and not replica)
 
 
 @member.command("remove", example="member remove 8e9e05c52164694d")
@@ -104,12 +169,12 @@ def remove_member(text: str) -> None:
     show_changed(response, identity, "removed from")
 
 
-@member.command(example="member update 8e9e05c52164694d --peer-urls=https://10.0.0.5:2380")
-@exact_arguments("ID", _NO_ID)
+@member.command(example="member update m3 --peer-urls=https://10.0.0.5:2380")
+@exact_arguments("ID|NAME", _NO_ID)
 @_peer_urls_option
 def update(text: str, peer_urls: str) -> None:
     """Change the peer URLs of a member."""
-    identity = _parse_member_id(text)
+    identity = _id_of(text)
     request = pb.MemberUpdateRequest(ID=identity, peerURLs=_parse_peer_urls(peer_urls))
     response = ask(methods.MEMBER_UPDATE, request)
     show_changed(response, identity, "updated in")
@@ -134,8 +199,10 @@ async def promote(channel: Channel, text: str) -> None:
 
 
 @member.command(example="member replace m3 m4 --peer-urls=https://10.0.0.4:2380")
-@exact_arguments("OLD NEW", "member replace needs the ID or name of the old member and the name of the new member")
-@_peer_urls_option
+@click.argument("arguments", nargs=-1, metavar="OLD [NEW]")
+@click.option(
+    "--peer-urls", default="", metavar="URLS", help="Peer URLs of the new member.  [default: those of the old one]"
+)
 @click.option(
     "--timeout",
     "timeout_s",
@@ -144,32 +211,41 @@ async def promote(channel: Channel, text: str) -> None:
     show_default=True,
     help="Time limit for the new member to start and catch up.",
 )
-def replace(old_text: str, new_name: str, peer_urls: str, timeout_s: float) -> None:
+def replace(arguments: tuple[str, ...], peer_urls: str, timeout_s: float) -> None:
     """Replace a member, specified by ID or name, with a new one.
 
-    Adds the new member as a learner and prints its startup settings. When the learner has caught up, promotes it and
-    removes the old member. Stops if the cluster could lose its quorum. To resume after an interruption, repeat the
-    command.
+    Adds the new member as a learner, and prints its startup settings and, in a cluster with its own CA, the command
+    that starts it on an empty machine. When the learner has caught up, promotes it and removes the old member. Stops if
+    the cluster could lose its quorum.
 
-    A member that is down is removed first. The new member may then have the same name and peer URLs, for example after
-    a machine has been reinstalled: member replace m3 m3 --peer-urls=https://10.0.0.3:2380
+    A member that is down is removed first. The new member may then have the same name and peer URLs, which is the
+    default: `tkv member replace m3` is for a machine that has been reinstalled. To resume after an interruption, repeat
+    the command with both names and --peer-urls.
     """
+    if len(arguments) not in (1, 2):
+        text = "member replace needs the ID or name of the old member, and perhaps the name of the new member"
+        raise CommandError(text, Status.BAD_ARGUMENTS)
+    given_urls = [each.strip() for each in _parse_peer_urls(peer_urls)] if peer_urls else []
     from twistedkv.admin.membership.changes import MembershipError  # slow to import
-    from twistedkv.admin.membership.replacement import replace_member
+    from twistedkv.admin.membership.replacement import Replaced, replace_member, with_defaults
 
-    urls = [each.strip() for each in _parse_peer_urls(peer_urls)]
     report = partial(click.echo, err=True)
 
-    def on_added(response: pb.MemberAddResponse) -> None:
-        report("\n".join(added_lines(response, new_name, ",".join(urls))))
-        report(f"\nWaiting for {new_name} to start with these settings and an empty data directory")
+    async def carry_out(channel: Channel) -> Replaced:
+        members = await _members(channel, linearizable=False)
+        old_text, new_name, urls = with_defaults(members, arguments[0], "".join(arguments[1:]), given_urls)
+
+        async def on_added(response: pb.MemberAddResponse) -> None:
+            report("\n".join(added_lines(response, new_name, ",".join(urls))))
+            (await offer_to_join(channel, new_name, urls)).show(members)
+            report(f"\nWaiting for {new_name} to start with an empty data directory")
+
+        return await replace_member(
+            channel, old_text, new_name, urls, timeout_s=timeout_s, report=report, on_added=on_added
+        )
 
     with as_command_error(MembershipError):
-        response, new, removed = run_connected(
-            lambda channel: replace_member(
-                channel, old_text, new_name, urls, timeout_s=timeout_s, report=report, on_added=on_added
-            )
-        )
+        response, new, removed = run_connected(carry_out)
     if removed is None:
         show_changed(response, new.ID, "promoted in")
     else:

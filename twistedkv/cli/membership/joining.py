@@ -1,0 +1,124 @@
+"""The invitation that ``member add``, ``replace`` and ``settings`` print in a cluster that has its own CA.
+
+The startup settings of etcdctl name no certificates, so they alone cannot start a member on an empty machine.
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+import click
+
+from twistedkv.cli.admin.register import create_invitation
+from twistedkv.config.addresses import is_local
+from twistedkv.config.invitations import CLIENT_PORT, Token, urls_at
+from twistedkv.config.joining import is_to_vote
+from twistedkv.config.urls import Url, is_address, parse_url
+from twistedkv.errors import Code, KVError
+from twistedkv.pb import certificates_pb2 as pb
+from twistedkv.pb import methods
+
+if TYPE_CHECKING:
+    from twistedkv.client.transport.channel import Channel
+    from twistedkv.pb.rpc_pb2 import Member
+
+
+@dataclass(frozen=True, slots=True)
+class JoinOffer:
+    """An invitation for a new member. Both ``invitation`` and ``refusal`` are empty in a cluster without its own CA."""
+
+    name: str
+    peer_urls: Sequence[Url]
+    invitation: pb.Invitation | None = None
+    refusal: str = ""  # why the cluster has not issued one
+
+    def show(self, members: Iterable[Member], *, replica: bool = False, stays_learner: bool = False) -> None:
+        """Print the command that starts the new member, or why there is none, on standard error.
+
+        Args:
+            members: their client ports are avoided, or reused if a member has the new one's peer URLs.
+        """
+        if self.refusal:
+            click.echo(
+                f"\n{self.name} also needs certificates from the cluster's CA: see `tkv certs create --help`. "
+                f"It cannot be invited: {self.refusal}",
+                err=True,
+            )
+        if self.invitation is None:
+            return
+        self.invitation.is_replica, self.invitation.stays_learner = replica, stays_learner
+        words = ["twistedkv", "--join", Token(self.invitation).text, *(["--replica"] if replica else [])]
+        words += url_options(self.peer_urls, members)
+        click.echo(
+            f"\nThese settings are for a member that already has certificates. Otherwise, run this on the machine of "
+            f"{self.name}, with an empty data directory. It works once, within an hour; keep it secret until then.\n"
+            f"{shlex.join(words)}",
+            err=True,
+        )
+
+
+async def offer_to_join(
+    channel: Channel, name: str, peer_urls: Iterable[str], promotes: bool | None = False
+) -> JoinOffer:
+    """Invite a member if the cluster has its own CA.
+
+    Args:
+        promotes: the member is added as a learner, and is to get its vote even if it does not use the invitation.
+            None: as in its last invitation.
+    """
+    urls = [parse_url(url.strip()) for url in peer_urls]
+    if not all(url.secure and not url.is_socket for url in urls):
+        return JoinOffer(name, urls)
+    try:
+        register = await channel.unary(methods.LIST_CERTIFICATES, pb.ListRequest())  # fails without such a CA
+    except KVError as error:
+        return JoinOffer(name, urls, refusal=_reason(error) if error.code == Code.PERMISSION_DENIED else "")
+    if promotes is None:
+        promotes = is_to_vote(name, register.issued)
+    request = pb.InviteRequest(name=name, is_member=True, allows_loopback=all(map(is_local, urls)), promotes=promotes)
+    try:
+        return JoinOffer(name, urls, await create_invitation(channel, request))
+    except KVError as error:
+        return JoinOffer(name, urls, refusal=_reason(error))
+
+
+def url_options(peer_urls: Sequence[Url], members: Iterable[Member]) -> list[str]:
+    """The options with which a member listens on ``peer_urls``, and on a client port that no other member has."""
+    address = _machine(peer_urls[0])
+    options = [f"--address={address}"]
+    advertised = ",".join(map(str, peer_urls))
+    if advertised != urls_at(address)["initial-advertise-peer-urls"]:
+        listened = ",".join(dict.fromkeys(str(_listened(url)) for url in peer_urls))
+        options += [f"--listen-peer-urls={listened}", f"--initial-advertise-peer-urls={advertised}"]
+    client_url = _listened(peer_urls[0])._replace(port=_client_port(peer_urls, members))
+    if client_url.port != CLIENT_PORT:
+        options.append(f"--listen-client-urls={client_url}")
+    return options
+
+
+def _client_port(peer_urls: Sequence[Url], members: Iterable[Member]) -> int:
+    """That of the member that is being replaced; beside another member, the port below the peer port."""
+    port = CLIENT_PORT
+    for member in members:
+        urls = [parse_url(url) for url in member.clientURLs if url.startswith("https://")]
+        if urls and set(member.peerURLs) == set(map(str, peer_urls)):
+            return urls[0].port
+        if any(_machine(url) == _machine(peer_urls[0]) for url in urls):
+            port = peer_urls[0].port - 1
+    return port
+
+
+def _machine(url: Url) -> str:
+    return _listened(url).host if is_local(url) else url.host
+
+
+def _listened(url: Url) -> Url:
+    """A member cannot listen on a host name."""
+    return url if is_address(url.host) else url._replace(host="127.0.0.1" if is_local(url) else "0.0.0.0")
+
+
+def _reason(error: KVError) -> str:
+    return error.text.removeprefix("twistedkv: ")
