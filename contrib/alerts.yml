@@ -253,6 +253,17 @@ groups:
             If the CA expires, `tkv certs rotate-ca` replaces it and shows who it waits for. Renew certificates from
             your own CA in the way they were issued; the member loads changed files without a restart.
 
+      - alert: KVClientCertificateExpires
+        # Fires when the certificate of a connected client expires within 14 days.
+        expr: twistedkv_client_certificate_expiration_timestamp_seconds - time() < 14 * 86400
+        labels:
+          severity: warning
+        annotations:
+          summary: The certificate of the client {{ $labels.client }} expires within 14 days.
+          description: >-
+            After that, it cannot connect. Run `tkv certs renew` with its files, and restart it. Renew a certificate
+            from your own CA in the way it was issued.
+
       - alert: KVClocksDiffer
         # Fires when the clocks of two members differ by more than a second.
         expr: max by (job, instance) (abs(twistedkv_peer_clock_offset_seconds)) > 1

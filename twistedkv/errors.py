@@ -91,7 +91,7 @@ class LostEntriesError(InvariantError, MustStopError):
     def __init__(self, committed: int, last: int) -> None:
         super().__init__(
             f"this member has lost data: entry {committed} is committed, but its log ends at {last}. If its data "
-            "directory is an old copy, start it with the newest one; otherwise replace it: tkv member replace"
+            "directory is an old copy, start it with the newest one; otherwise replace it: `tkv member replace NAME`"
         )
 
 

@@ -5,6 +5,7 @@ A finding of the level OK claims only what was seen: it names the members if som
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import timedelta
 from typing import Final
@@ -37,6 +38,7 @@ _HOUR_S: Final = 3600.0
 _MAX_BACKUP_INTERVALS: Final = 2
 _MAX_CHANGES_WAIT_S: Final = 60
 _MAX_QUOTA_WARNINGS: Final = 10
+_MAX_CLIENT_WARNINGS: Final = 10
 
 
 def examine(facts: ClusterFacts) -> list[Finding]:
@@ -46,7 +48,7 @@ def examine(facts: ClusterFacts) -> list[Finding]:
 
 def replacement_command(name: str, urls: Sequence[str]) -> str:
     """The command that replaces a member by a new one with the same name, also if it has been removed already."""
-    return f"member replace {name} {name} --peer-urls={','.join(urls)}"
+    return shlex.join(["tkv", "member", "replace", name, name, f"--peer-urls={','.join(urls)}"])
 
 
 def waits_for_v2(member_id: int, statuses: Iterable[pb.StatusResponse]) -> bool:
@@ -81,7 +83,9 @@ def _check_members(facts: ClusterFacts) -> Iterator[Finding]:
     elif voters == 1:
         text = "the cluster has only one member, so it does not survive a failure"
         standby = "" if facts.standbys or facts.unreachable else ". If there is a standby, add it to --endpoints"
-        yield Finding(Level.WARNING, text, f"Add two members, unless this is a test{standby}")
+        yield Finding(
+            Level.WARNING, text, f"Add two members with `tkv member invite NAME`, unless this is a test{standby}"
+        )
     elif up == quorum and up < voters:
         yield Finding(Level.WARNING, "the cluster does not survive another failure", "Start the other members first")
     elif voters % 2 == 0:
@@ -95,7 +99,7 @@ def _check_members(facts: ClusterFacts) -> Iterator[Finding]:
 def _check_learners(facts: ClusterFacts) -> Iterator[Finding]:
     has_leader = any(status.leader for _, status in _with_status(facts))
     for each in facts.members:
-        name, remove = each.name.removesuffix(REPLICA_SUFFIX), f"member remove {each.member_id:x}"
+        name, remove = each.name.removesuffix(REPLICA_SUFFIX), f"`tkv member remove {each.member_id:x}`"
         if each.is_plain_learner and each.is_up:
             yield Finding(Level.OK, f"{name} is a learner, which serves no writes or watches until it is promoted")
         elif not each.is_learner and name != each.name:
@@ -132,9 +136,9 @@ def _check_standbys(facts: ClusterFacts) -> Iterator[Finding]:
 
 
 def _advice_to_start(member: MemberFacts, *, can_change_members: bool) -> str:
-    remove = f"member remove {member.member_id:x}"
+    remove = f"`tkv member remove {member.member_id:x}`"
     if not member.has_started:
-        settings = f"member settings NAME --peer-urls={','.join(member.peer_urls)}"
+        settings = f"`tkv member settings NAME --peer-urls={','.join(member.peer_urls)}`"
         advice = f"Start it with the settings that {settings} prints"
         advice += " (for a replica, add --replica)" if member.is_learner else ""
         return f"{advice}, or run {remove}" if can_change_members else advice
@@ -142,7 +146,7 @@ def _advice_to_start(member: MemberFacts, *, can_change_members: bool) -> str:
         return "Start it"
     replace = replacement_command(member.name, member.peer_urls)
     return (
-        f"Start it, or check its disk if it runs. If its data is lost, run {replace}, or {remove} if you no longer "
+        f"Start it, or check its disk if it runs. If its data is lost, run `{replace}`, or {remove} if you no longer "
         "need it"
     )
 
@@ -194,7 +198,7 @@ def _check_versions(facts: ClusterFacts) -> Iterator[Finding]:
     targets = {status.downgradeInfo.targetVersion for _, status in _with_status(facts) if status.downgradeInfo.enabled}
     if targets:
         target = min(targets)
-        advice = "Install that version on one member at a time, or run downgrade cancel"
+        advice = "Install that version on one member at a time, or run `tkv downgrade cancel`"
         newer = [each.name for each, status in _with_status(facts) if status.storageVersion not in ("", target)]
         if newer:  # the older etcd would refuse to start
             advice = f"Do not install it yet. Start all members, and wait for the storage version of {', '.join(newer)}"
@@ -217,11 +221,11 @@ def _check_v2(facts: ClusterFacts) -> Iterator[Finding]:
     errors = (error for _, status in _with_status(facts) for error in status.errors)
     waiting = next((each for each in errors if each.startswith(MEMBER_WAITS)), "")
     if waiting:
-        advice = "Copy the keys to the v3 API with v2 export, and then run v2 delete"
+        advice = "Copy the keys to the v3 API with `tkv v2 export`, and then run `tkv v2 delete`"
         yield Finding(Level.PROBLEM, waiting.removeprefix("twistedkv: "), advice)
     elif facts.has_v2_keys:
         text = "there are keys of the v2 API, which etcd 3.6 and later do not have"
-        advice = "Before you add such a member, run v2 export to copy the keys to the v3 API, and then v2 delete"
+        advice = "Before you add such a member, copy the keys to v3 with `tkv v2 export`, and run `tkv v2 delete`"
         yield Finding(Level.OK, text, advice)
 
 
@@ -232,13 +236,13 @@ def _check_alarms(facts: ClusterFacts) -> Iterator[Finding]:
         if alarm.alarm == pb.NOSPACE:
             text = f"{name} has exceeded its quota, so the cluster rejects writes"
             advice = (
-                f"Run compaction {_revision(facts)}, defrag --cluster and alarm disarm. If that is not enough, first "
-                "delete keys, or increase --quota-backend-bytes"
+                f"Run `tkv compaction {_revision(facts)}`, `tkv defrag --cluster` and `tkv alarm disarm`. If that is "
+                "not enough, first delete keys, or increase --quota-backend-bytes"
             )
             yield Finding(Level.PROBLEM, text, advice)
         elif alarm.alarm == pb.CORRUPT:
             text = f"the data of {name} differs from that of the other members"
-            yield Finding(Level.PROBLEM, text, f"Replace it: member replace {alarm.memberID:x} …")
+            yield Finding(Level.PROBLEM, text, f"Stop it, and run `tkv member replace {alarm.memberID:x}`")
     if facts.alarms is not None and not facts.alarms:
         yield Finding(Level.OK, "no alarms")
 
@@ -259,12 +263,14 @@ def _check_space(facts: ClusterFacts) -> Iterator[Finding]:
             measured.append(each)
         if share >= _FULL:
             text = f"{each.name} uses {share:.0%} of its quota of {size_text(int(quota))}"
-            advice = f"Run compaction {_revision(facts)} and defrag --cluster, or increase --quota-backend-bytes"
+            advice = (
+                f"Run `tkv compaction {_revision(facts)}` and `tkv defrag --cluster`, or increase --quota-backend-bytes"
+            )
             yield Finding(Level.WARNING, text, advice)
         wasted = status.dbSize - status.dbSizeInUse
         if wasted > _WASTED_BYTES and wasted > _WASTED * status.dbSize:
             text = f"{size_text(wasted)} of the {size_text(status.dbSize)} in the database of {each.name} are unused"
-            yield Finding(Level.WARNING, text, "Run defrag on one member at a time")
+            yield Finding(Level.WARNING, text, "Run `tkv defrag --cluster`")
     if measured and highest < _FULL:
         yield Finding(Level.OK, f"at most {highest:.0%} of the database's quota is used{_only_on(measured, facts)}")
 
@@ -287,11 +293,11 @@ def _check_quotas(facts: ClusterFacts) -> Iterator[Finding]:
         where = f" at {meter.member}" if meter.member else ""
         text = f"{subject.text} has used {meter.percent}% of its limit of {meter.label}{where}: {amounts}"
         remedy = "Delete keys" if subject.kind is Kind.PREFIX else "Check that user's clients"
-        advice = f"{remedy}, or raise the limit with quota set"
+        advice = f"{remedy}, or raise the limit with `tkv quota set`"
         yield Finding(Level.WARNING, f"{text}; the quota only warns" if meter.only_warns else text, advice)
     if len(high) > _MAX_QUOTA_WARNINGS:
         text = f"{HIGH:.0%} or more is also used of {len(high) - _MAX_QUOTA_WARNINGS:,} other limits"
-        yield Finding(Level.WARNING, text, "Run quota list")
+        yield Finding(Level.WARNING, text, "Run `tkv quota list`")
     if meters and not high:
         # Without the role root, the members show only some quotas.
         text = f"all prefixes and users that you may see are below {HIGH:.0%} of their limits"
@@ -316,15 +322,26 @@ def _check_clocks(facts: ClusterFacts) -> Iterator[Finding]:
 
 
 def _check_certificates(facts: ClusterFacts) -> Iterator[Finding]:
-    advice = "Renew it. If it is from twistedkv: `certs renew` for a client, `certs adopt DIRECTORY` for all members"
+    advice = (
+        "Renew it. If it is from twistedkv: `tkv certs renew` for a client, `tkv certs adopt DIRECTORY` for members"
+    )
     for name, end in facts.certificates.items():
         left = end - facts.now
         if left <= timedelta():
             yield Finding(Level.PROBLEM, f"{name} expired on {end:%Y-%m-%d}", advice)
         elif left < _EXPIRES_SOON:
             yield Finding(Level.WARNING, f"{name} expires in {left.days} days", advice)
+    expiring = sorted((end, name) for name, end in facts.clients.items() if end - facts.now < _EXPIRES_SOON)
+    advice = "Renew or replace its files, and restart it, or revoke it if it is unused: see tkv help certificates"
+    for end, name in expiring[:_MAX_CLIENT_WARNINGS]:
+        when = f"expires in {(end - facts.now).days} days" if end > facts.now else f"expired on {end:%Y-%m-%d}"
+        yield Finding(Level.WARNING, f"the certificate of {name} {when}", advice)
+    if len(expiring) > _MAX_CLIENT_WARNINGS:
+        text = f"the certificates of {len(expiring) - _MAX_CLIENT_WARNINGS:,} other clients expire soon, too"
+        yield Finding(Level.WARNING, text, "Run `tkv certs list`")
     soonest = min(facts.certificates.values(), default=None)
-    if soonest is not None and soonest - facts.now >= _EXPIRES_SOON:
+    if soonest is not None and soonest - facts.now >= _EXPIRES_SOON and not expiring:
+        soonest = min([soonest, *facts.clients.values()])
         unseen = names_of(each for each in facts.members if _has_unseen_certificates(each))
         exception = f", except perhaps some of {unseen}, which could not be read" if unseen else ""
         yield Finding(Level.OK, f"all certificates are valid until {soonest:%Y-%m-%d}{exception}")
@@ -335,7 +352,7 @@ def _check_certificates(facts: ClusterFacts) -> Iterator[Finding]:
     ]
     if plain:
         text = f"{', '.join(plain)} accepts connections without TLS, so others on the network can read all keys"
-        yield Finding(Level.WARNING, text, "Create certificates for the members: see certs --help")
+        yield Finding(Level.WARNING, text, "Create certificates for the members: see `tkv certs --help`")
 
 
 def _has_unseen_certificates(member: MemberFacts) -> bool:

@@ -22,11 +22,14 @@ from twistedkv.client.transport.retry import SERVER_FAILED
 from twistedkv.config.joining import is_replica
 from twistedkv.errors import APPLY_WAITS, LOG_FAILS, Code, KVError
 from twistedkv.pb import rpc_pb2 as pb
+from twistedkv.pb.certificates_pb2 import Issued, ListRequest
 from twistedkv.pb.diagnosis_pb2 import InspectRequest, InspectResponse
 from twistedkv.protocols.tls.contexts import TLSConfig
 from twistedkv.quotas.admin import QuotaReport, read_quotas_at
 
 CERTIFICATE_ENDS: Final = "twistedkv_certificate_expiration_timestamp_seconds"
+CLIENT_CERTIFICATE_ENDS: Final = "twistedkv_client_certificate_expiration_timestamp_seconds"
+RENEWAL_ENABLED: Final = "twistedkv_certificate_renewal_enabled"
 NO_DIAGNOSIS: Final = "etcd and earlier releases of twistedkv cannot do that"
 
 _INSPECT_S: Final = 15.0  # a member waits up to 5 s for each of two responses from another one
@@ -156,6 +159,7 @@ class ClusterFacts:
     unreachable: Mapping[Endpoint, str] = field(default_factory=dict)  # the user's other endpoints that fail, and why
     quotas: QuotaReport = field(default_factory=QuotaReport)  # empty if the members' program has none
     quotas_error: str = ""  # why they are unknown
+    clients: Mapping[str, datetime] = field(default_factory=dict)  # expiry times of their certificates, by description
 
 
 def names_of(members: Iterable[MemberFacts]) -> str:
@@ -209,27 +213,53 @@ async def collect_facts(channel: Channel, timeout_s: float | None = None) -> Clu
     unreachable = {
         endpoint: error.text.removeprefix(f"{endpoint}: ")
         for endpoint, error in errors.items()
-        if endpoint in channel.endpoints and endpoint not in standbys and error.code in SERVER_FAILED
+        if endpoint in channel.selected_endpoints and endpoint not in standbys and error.code in SERVER_FAILED
     }
     certificates = _expiry_times(members, channel.http_context.config)
     facts = ClusterFacts(
         datetime.now(UTC), members, writes.alarms, certificates, standbys=standbys, unreachable=unreachable
     )
+    facts = replace(facts, clients=await _client_expiry_times(channel, facts, timeout_s))
     return await _with_quotas(channel, facts, timeout_s)
 
 
-async def _with_quotas(channel: Channel, facts: ClusterFacts, timeout_s: float | None) -> ClusterFacts:
-    """Add the quotas. Members that are known to fail are not asked, because each would take a timeout."""
-    if facts.alarms is None:
-        return facts  # no member has a quorum, which is reported
-    working = {
+async def _client_expiry_times(channel: Channel, facts: ClusterFacts, timeout_s: float | None) -> dict[str, datetime]:
+    """Those of the connected clients that expire soon and, for an administrator, of all clients in the register."""
+    ends_s: dict[str, float] = {}
+    for member in facts.members:
+        for sample in member.metrics.samples(CLIENT_CERTIFICATE_ENDS):
+            ends_s[f"the client {sample.labels.get('client')}, which is connected to {member.name},"] = sample.value
+    connected = set(ends_s.values())
+    working = _working_members(facts)
+    if working and any(each.metrics.get(RENEWAL_ENABLED, 0) for each in facts.members):
+        with suppress(KVError):
+            async with channel.only(next(iter(working.values()))) as server:
+                register = await server.unary(methods.LIST_CERTIFICATES, ListRequest(), timeout_s)
+            for each in register.issued:
+                is_valid = not each.is_revoked and each.expires > facts.now.timestamp()
+                if is_valid and each.use == Issued.CLIENT and not each.member and each.expires not in connected:
+                    ends_s[f"the client {each.name} (ID {each.key[:8]})"] = each.expires
+    return {name: datetime.fromtimestamp(end_s, UTC) for name, end_s in ends_s.items()}
+
+
+def _working_members(facts: ClusterFacts) -> dict[str, Endpoint]:
+    """The members that can serve a read, by name. Each of the others would take a timeout."""
+    if facts.alarms is None:  # no member has a quorum
+        return {}
+    return {
         each.name: each.endpoints[0]
         for each in facts.members
         if each.status is not None and each.status.leader
         if not (each.is_plain_learner or each.is_stuck or each.write_error)
     }
+
+
+async def _with_quotas(channel: Channel, facts: ClusterFacts, timeout_s: float | None) -> ClusterFacts:
+    """Add the quotas."""
+    if facts.alarms is None:
+        return facts  # no member has a quorum, which is reported
     try:
-        return replace(facts, quotas=await read_quotas_at(channel, working, timeout_s))
+        return replace(facts, quotas=await read_quotas_at(channel, _working_members(facts), timeout_s))
     except KVError as error:
         return facts if error.code is Code.UNIMPLEMENTED else replace(facts, quotas_error=error.text)
 

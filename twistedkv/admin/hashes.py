@@ -115,9 +115,9 @@ def examine_hashes(found: HashRound, names: Mapping[int, str]) -> Iterator[Findi
     differing, usual = (_joined_names([names[each] for each in members]) for members in groups)
     text = f"the data of {differing} differs from that of {usual} at revision {revision}"
     if len(majority) > len(others):
-        advice = "Replace " + " and ".join(f"{names[each]} (member replace {each:x} …)" for each in others)
+        advice = "Stop and replace " + " and ".join(f"{names[each]} (`tkv member replace {each:x}`)" for each in others)
     else:
-        advice = "Compare their keys to find out which are correct, and replace the others: member replace"
+        advice = "Compare their keys to find out which are correct, and replace the others: `tkv member replace NAME`"
     yield Finding(Level.PROBLEM, text, advice)
 
 

@@ -95,14 +95,14 @@ def _failures(tested: Sequence[_Direction]) -> Iterator[Finding]:
 
 
 def _advice(target: MemberFacts, url: str) -> str:
-    update = f"member update {target.member_id:x} --peer-urls="
+    update = f"tkv member update {target.member_id:x} --peer-urls="
     own = target.inspection.peer_urls if target.inspection is not None else ()
     if own and url not in own:
         urls = ",".join(own)
-        return f"The options of {target.name} name {urls} instead. If that is its address, run {update}{urls}"
+        return f"The options of {target.name} name {urls} instead. If that is its address, run `{update}{urls}`"
     return (
         f"Check --listen-peer-urls of {target.name}, the firewalls, the peer certificates and the logs of both sides. "
-        f"If {target.name} has moved, run {update}URL"
+        f"If {target.name} has moved, run `{update}URL`"
     )
 
 

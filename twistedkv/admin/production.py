@@ -7,11 +7,10 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from typing import Final
 
-from twistedkv.admin.facts import ClusterFacts, Finding, Level, MemberFacts, count_votes, names_of
+from twistedkv.admin.facts import RENEWAL_ENABLED, ClusterFacts, Finding, Level, MemberFacts, count_votes, names_of
 from twistedkv.admin.probe import STANDBY_WAITS
 from twistedkv.client.transport.endpoints import LOOPBACK_HOSTS, Endpoint
 
-_RENEWAL: Final = "twistedkv_certificate_renewal_enabled"
 _COMPACTED_LATELY_S: Final = 86_400  # Kubernetes compacts every five minutes
 
 
@@ -75,7 +74,7 @@ def _users(has_users: bool | None) -> Finding:
     if has_users:
         return Finding(Level.OK, "authentication is enabled")
     text = "authentication is disabled, so every client that can connect can change everything"
-    return Finding(Level.PROBLEM, text, "Run user add root, and auth enable: see tkv help security")
+    return Finding(Level.PROBLEM, text, "Run `tkv user add root` and `tkv auth enable`: see tkv help security")
 
 
 def _encryption(members: Sequence[MemberFacts]) -> Finding:
@@ -103,7 +102,7 @@ def _redundancy(facts: ClusterFacts) -> Finding:
         return Finding(
             Level.OK, f"by the peer URLs of the {voters} voting members, the quorum depends on no single host"
         )
-    advice = "Run member invite NAME until there are three members"
+    advice = "Run `tkv member invite NAME` until there are three members"
     if voters == 1:
         advice += (
             ", or start a second process with --standby (see tkv help database-servers), and add it to --endpoints"
@@ -121,10 +120,10 @@ def _certificates(members: Sequence[MemberFacts]) -> Finding:
     if plain := names_of(each for each in members if not each.endpoints[0].secure):
         advice = "Restart each with https:// URLs, for which it makes its own certificates: see tkv help certificates"
         return Finding(Level.PROBLEM, f"clients connect without TLS to {plain}", advice)
-    if keyless := names_of(each for each in members if each.metrics.get(_RENEWAL, None) == 0):
+    if keyless := names_of(each for each in members if each.metrics.get(RENEWAL_ENABLED, None) == 0):
         text = f"the certificates of {keyless} are not renewed, for lack of the CA's key"
-        return Finding(Level.PROBLEM, text, "Run certs adopt DIRECTORY, with the directory that has ca.key")
-    if foreign := _without(members, _RENEWAL):
+        return Finding(Level.PROBLEM, text, "Run `tkv certs adopt DIRECTORY`, with the directory that has ca.key")
+    if foreign := _without(members, RENEWAL_ENABLED):
         text = f"twistedkv does not renew the certificates of {foreign}"
         return Finding(Level.WARNING, text, "Make sure that something else does: see tkv help certificates")
     return Finding(Level.OK, "the members have the CA's key, to renew their certificates")

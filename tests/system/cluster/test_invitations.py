@@ -15,6 +15,7 @@ from base64 import b64encode
 from collections.abc import Iterator
 from contextlib import ExitStack, closing
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from http.client import HTTPException, HTTPSConnection
 from pathlib import Path
 from typing import Any
@@ -30,7 +31,7 @@ from tests.support.servers.case import ServerCase
 from tests.support.servers.cluster import until
 from tests.support.servers.command import CommandProcess
 from tests.support.servers.network import Machine, can_create_namespaces, run_in_new_network
-from tests.support.servers.processes import HANG_S, EtcdProcess, ServerFailed, TwistedkvProcess
+from tests.support.servers.processes import HANG_S, EtcdProcess, ServerFailed, TwistedkvProcess, free_ports
 from twistedkv.app.main import run as run_member
 from twistedkv.app.pki.files.directory import Certificates, own_key, read_certificate
 from twistedkv.app.pki.files.signing import Issuer
@@ -327,6 +328,17 @@ class ClientTests(_Case):
         os.utime(check_file(pair.certificate), (0, 0))
         return old
 
+    def test_doctor_names_expiring_clients(self) -> None:
+        """That includes a connected client with an old copy of a certificate that has been renewed."""
+        self.found()
+        copy = Certificates.at(shutil.copytree(self.login("shop"), self.directory / "copy")).client
+        old = read_certificate(copy)
+        old = self.issuer().issue(old.subject, old.public_key(), datetime.now(UTC) - timedelta(days=360))
+        copy.certificate.write_bytes(old.public_bytes(PEM))
+        self.assertNotIn("shop", self.admin("doctor"))
+        self.assertTrue(_is_served(self.connect(self.first.port, self.directory / "copy")))
+        self.assertRegex(self.admin("doctor"), "warning .*shop.* expires in [45] days")
+
     def test_renewal(self) -> None:
         """Commands and both Python clients renew a certificate that is due, and their calls do not notice."""
         url, files = f"https://{self.found().address}", self.login("shop")
@@ -440,6 +452,54 @@ def _is_served(connection: HTTPSConnection) -> bool:
     except (OSError, HTTPException):
         connection.close()
         return False
+
+
+class AddingTests(_Case):
+    """``member add`` and ``member settings`` in a cluster with its own CA."""
+
+    def add(self, *arguments: str) -> tuple[Member, Ended]:
+        """The member of the printed line, with a client port of its own, and the command's output."""
+        ended = self.attempt(f"--endpoints=https://{self.first.address}", *_flags(self.first.pki), "member", *arguments)
+        self.assertEqual(ended.status, 0, ended.stderr)
+        (line,) = [each for each in ended.stderr.decode().splitlines() if each.startswith("twistedkv --join")]
+        return self.member(arguments[1], *line.split()[1:], URLS[0]), ended
+
+    def peer_url(self) -> str:
+        return f"--peer-urls=https://127.0.0.1:{free_ports(1)[0]}"
+
+    def test_voters_and_a_learner(self) -> None:
+        """The printed line starts each kind of member, and the single member keeps its quorum meanwhile."""
+        self.found()
+        _, ended = self.add("add", "b", self.peer_url())
+        self.assertRegex(ended.stdout.decode(), r"\AMember +\w+ added to cluster +\w+\n\n(ETCD_.*\n){4}\Z")
+        self.admin("put", "k", "v")
+        self.add("settings", "b")[0].start()
+        for name in "cd":
+            until("the member is added", partial(self.is_added, name), HANG_S)
+            self.add("settings", name)[0].start()
+        self.assertEqual(self.learners(), {"a": False, "b": False, "c": False, "d": True})
+
+    def is_added(self, name: str) -> bool:
+        options = ["member", "add", name, self.peer_url(), *(["--learner"] if name == "d" else [])]
+        return self.attempt(f"--endpoints=https://{self.first.address}", *_flags(self.first.pki), *options).status == 0
+
+    def test_certificates_made_by_hand(self) -> None:
+        """The second member gets its vote also if it is started with etcdctl's settings."""
+        self.found()
+        url = self.peer_url()
+        _, ended = self.add("add", "b", url)
+        variables = dict(each.replace('"', "").split("=", 1) for each in ended.stdout.decode().splitlines()[2:])
+        second = self.member("b", url.replace("--", "--listen-"), **variables)
+        self.tkv("certs", "create", str(second.pki), f"--ca={self.first.pki}")
+        second.start()
+        until("b votes", lambda: self.learners() == {"a": False, "b": False}, HANG_S)
+
+    def test_only_on_loopback(self) -> None:
+        """A member that other machines cannot reach does not give up its quorum for one of them."""
+        self.found()
+        command = ("member", "add", "b", "--peer-urls=https://192.0.2.2:2380")
+        self.assert_fails(self.attempt(f"--endpoints=https://{self.first.address}", *command), "--address")
+        self.assertEqual(self.learners(), {"a": False})
 
 
 class MachineTests(ServerCase):

@@ -232,12 +232,15 @@ tests:
       - {series: 'twistedkv_certificate_expiration_timestamp_seconds{job="kv",instance="a",file="b.crt"}', values: 1296000+0x5}
       - {series: 'probe_ssl_earliest_cert_expiry{job="etcd-certificates",instance="b"}', values: 1123200+0x5}
       - {series: 'probe_ssl_earliest_cert_expiry{job="web",instance="c"}', values: 1123200+0x5}
+      - {series: 'twistedkv_client_certificate_expiration_timestamp_seconds{job="kv",instance="d",client="shop"}', values: 1123200+0x5}
+      - {series: 'twistedkv_client_certificate_expiration_timestamp_seconds{job="kv",instance="e",client="shop"}', values: 1296000+0x5}
     promql_expr_test:
       - expr: *firing
         eval_time: 5m
         exp_samples:
           - {labels: '{alertname="KVCertificateExpires",job="kv",instance="a"}', value: 1}
           - {labels: '{alertname="KVCertificateExpires",job="etcd-certificates",instance="b"}', value: 1}
+          - {labels: '{alertname="KVClientCertificateExpires",job="kv",instance="d"}', value: 1}
 
   - name: The clock of a member is two seconds slow, so it sees the others ahead, and they see it behind
     interval: 1m

@@ -38,6 +38,18 @@ class CheckTests(SynchronousTestCase):
         """A healthy cluster gives no warning."""
         self.assertEqual(self.found(member(1), member(2), member(3)), [])
 
+    def test_client_certificates(self) -> None:
+        """A client's certificate that expires soon is a warning, and no line says that all are valid."""
+        healthy, ends = [member(1), member(2), member(3)], {"ca.crt": _NOW + timedelta(days=900)}
+        clients = {"shop": _NOW + timedelta(days=5), "mail": _NOW + timedelta(days=100)}
+        findings = examine(ClusterFacts(_NOW, healthy, certificates=ends, clients=clients))
+        (finding,) = [each for each in findings if "certificate" in each.text]
+        self.assertEqual(finding.level, Level.WARNING)
+        self.assertRegex(finding.text, "shop .* 5 days")
+        del clients["shop"]
+        findings = examine(ClusterFacts(_NOW, healthy, certificates=ends, clients=clients))
+        self.assertTrue(any(f"{clients['mail']:%Y-%m-%d}" in each.text for each in findings))
+
     def test_several_primaries(self) -> None:
         """A member with several writable database servers is a problem."""
         split, sound = (probe_of({"twistedkv_storage_several_primaries": value}) for value in (1, 0))
@@ -108,13 +120,13 @@ class CheckTests(SynchronousTestCase):
         """The command for a lost member is complete."""
         lost = MemberFacts("m3", 3, peer_urls=["https://10.0.0.3:2380"], error="refused")
         advice = examine(ClusterFacts(_NOW, [member(1), member(2), lost]))[0].advice
-        self.assertIn("run member replace m3 m3 --peer-urls=https://10.0.0.3:2380, or", advice)
+        self.assertIn("`tkv member replace m3 m3 --peer-urls=https://10.0.0.3:2380`", advice)
 
     def test_member_that_has_never_started(self) -> None:
         """A new member has no data to lose; it needs the settings that were printed when it was added."""
         new = MemberFacts("a1", 0xA1, peer_urls=["https://10.0.0.4:2380"], has_started=False, error="never started")
         advice = examine(ClusterFacts(_NOW, [member(1), member(2), member(3), new]))[0].advice
-        self.assertIn("member settings NAME --peer-urls=https://10.0.0.4:2380 prints, or run member remove a1", advice)
+        self.assertRegex(advice, "`tkv member settings NAME --peer-urls=https://10.0.0.4:2380`.*`tkv member remove a1`")
         self.assertNotIn("member replace", advice)
 
     def test_member_that_refuses_to_tell_its_status(self) -> None:
@@ -224,7 +236,7 @@ class CheckTests(SynchronousTestCase):
         full = member(2, header=ResponseHeader(revision=70))
         findings = examine(ClusterFacts(_NOW, [member(1), full, member(3)], alarms))
         (advice,) = (each.advice for each in findings if "quota, so" in each.text)
-        self.assertIn("Run compaction 70, defrag --cluster and alarm disarm.", advice)
+        self.assertIn("`tkv compaction 70`, `tkv defrag --cluster` and `tkv alarm disarm`", advice)
         self.assertIn("problem: the data of m3 differs", corrupt)
         for known, expected in (((), True), (None, False)):
             findings = examine(ClusterFacts(_NOW, [member(1)], known))

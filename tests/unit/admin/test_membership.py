@@ -172,7 +172,9 @@ class ReplaceTests(SynchronousTestCase):
         (report,) = self.reports
         self.assertIn("m2 is running, but gets no data until the v2 keys are deleted", report)
         error = self.failureResultOf(replacing, MembershipError).value
-        self.assertIn("m2 is still a learner: it gets no data until the v2 keys are deleted ('v2 export'", str(error))
+        self.assertIn(
+            "m2 is still a learner: it gets no data until the v2 keys are deleted (`tkv v2 export`", str(error)
+        )
 
     def test_authentication_is_enabled(self) -> None:
         """A learner that refuses to return its status is promoted anyway."""
@@ -238,7 +240,7 @@ class PlanTests(SynchronousTestCase):
         """An unknown name may be a typing error. The message has the command to continue if it is not."""
         text = self.refusal(_cluster(2), "m9", "m3", "m3")
         self.assertIn("no member has the ID or name m9; the members are m1 (1), m2 (2)", text)
-        self.assertIn("'member replace m3 m3 --peer-urls=http://m3:1'", text)
+        self.assertIn("`tkv member replace m3 m3 --peer-urls=http://m3:1`", text)
 
     def test_name_of_two_members(self) -> None:
         """If two members have the name, the one without the new peer URL is replaced, or the user must give an ID."""

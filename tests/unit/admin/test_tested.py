@@ -54,7 +54,7 @@ class LinkTests(SynchronousTestCase):
         """Those that fail alike share a finding, which has the command with the new URL."""
         moved = inspected(2, peer_urls=["http://new"])
         found = self.found(inspected(1, broken=[2]), moved, inspected(3, broken=[2]))
-        self.assertRegex(found, r"^problem: m1, m3 .*member update 2 --peer-urls=http://new\Z")
+        self.assertRegex(found, r"^problem: m1, m3 .*`tkv member update 2 --peer-urls=http://new`\Z")
 
     def test_what_the_cluster_does_not_need(self):
         """A second URL, or a link to a replica, is only a warning."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from contextlib import suppress
 from typing import Final
 
@@ -56,12 +57,13 @@ async def how_to_restore(config: Config, platform: Platform, keyring: Keyring | 
     if has_other_voters(wal):
         options, others, then = f" {_cluster_options(config, wal)}", "keys and storage", _FOR_A_CLUSTER
     if not config.backup_dir:
-        command = f"tkv snapshot restore FILE --name={config.name}{options}" if options else "tkv snapshot restore"
+        command = f"tkv snapshot restore FILE --name={config.name}{options}" if options else "tkv snapshot restore FILE"
         return f"restore your newest backup with `{command}`; this member makes none without --backup-dir{then}"
     cluster_id = Metadata.FromString(wal.metadata).ClusterID
     own = [backup for backup in await _list_backups(config, platform, keyring) if int(backup.cluster, 16) == cluster_id]
     newest = f", whose newest snapshot is {own[-1].name}" if own else ""
-    command = f"tkv snapshot restore {config.backup_dir} --data-dir={config.data_dir} --name={config.name}{options}"
+    words = [config.backup_dir, f"--data-dir={config.data_dir}", f"--name={config.name}"]
+    command = f"tkv snapshot restore {shlex.join(words)}{options}"
     steps = f"move the data directory aside, run `{command}` with this member's options for {others}"
     has_authority = (config.own_certificates_directory / "ca.key").exists()  # then a restore revokes the member's keys
     pki = "with --ca for its old pki" if has_authority else "copy pki back"

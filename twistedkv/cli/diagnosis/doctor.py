@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+import shlex
 import sys
 import textwrap
 from collections.abc import Iterator, Sequence
@@ -15,8 +17,9 @@ from twistedkv.admin.facts import Finding, Level, collect_facts
 from twistedkv.admin.hashes import compare_data
 from twistedkv.admin.production import examine_production
 from twistedkv.admin.restores import PATIENCE_S, rehearse_restores
-from twistedkv.cli.command import Command
+from twistedkv.cli.command import Command, settings
 from twistedkv.cli.diagnosis.health import examine_with_health, may_health_explain, survey
+from twistedkv.cli.options import cluster_options
 from twistedkv.cli.output import show
 from twistedkv.cli.session import connected
 from twistedkv.cli.terminal import is_rich, styled
@@ -103,13 +106,19 @@ async def _has_users(channel: Channel) -> bool | None:
 
 def _finding_lines(findings: Sequence[Finding]) -> Iterator[str]:
     width = get_terminal_size().columns if is_rich() else sys.maxsize
+    command = shlex.join(["tkv", *cluster_options(settings(), with_variables=False)])
     for each in findings:
         first, *others = _wrapped(each.text, width)
         yield f"{styled(f'{each.level.value:8}', fg=_COLOURS[each.level], bold=True)} {first}"
         yield from (_INDENT + line for line in others)
         if each.advice:
-            yield from (_INDENT + styled(line, dim=True) for line in _wrapped(f"→ {each.advice}", width))
+            advice = each.advice.replace("`tkv ", f"`{command} ")
+            yield from (_INDENT + styled(line, dim=True) for line in _wrapped(f"→ {advice}", width))
 
 
 def _wrapped(text: str, width: int) -> list[str]:
-    return textwrap.wrap(text, max(width - len(_INDENT), len(_INDENT)))
+    """The lines of ``text``. A command in backticks stays on one line, so that it can be pasted."""
+    joined = re.sub("`[^`]*`", lambda command: command[0].replace(" ", "\0"), text)
+    columns = max(width - len(_INDENT), len(_INDENT))
+    lines = textwrap.wrap(joined, columns, break_long_words=False, break_on_hyphens=False)
+    return [line.replace("\0", " ") for line in lines]

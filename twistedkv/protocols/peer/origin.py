@@ -60,7 +60,7 @@ class PeerConnection(HTTP1Connection):
         if is_new_refusal(self._peer.host):
             _log.warn(
                 "refused the peer {host}: its certificate is for other addresses; add this one with `tkv "
-                "certs DIRECTORY --host {host}`, or set --peer-skip-client-san-verification",
+                "certs create DIRECTORY --host {host}`, or set --peer-skip-client-san-verification",
                 host=self._peer.host,
             )
         self.transport.abortConnection()

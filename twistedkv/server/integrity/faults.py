@@ -15,7 +15,7 @@ class Repair(Enum):
     REPLACE = (
         "The data is damaged. If it is from a dump, restore all tables from one consistent dump. A member heals itself "
         "when it finds the damage, if its log or another member has the data. Otherwise, replace it with "
-        "`tkv member replace`; if there are no other members, restore a backup."
+        "`tkv member replace NAME`; if there are no other members, restore a backup."
     )
     UPGRADE = "Start this member with the latest release of twistedkv."
     INDEX = "Stop the member, run `DELETE FROM key_revisions` in the database, and start it: it fills the table again."

@@ -219,7 +219,7 @@ class RulesTests(SynchronousTestCase):
         self.connect(checks_origin=True).run(5)
         self.assertEqual(len(set(warnings)), len(warnings))
         logged = "\n".join(map(str, warnings))
-        self.assertIn("add this one with `tkv certs DIRECTORY --host ", logged)
+        self.assertIn("add this one with `tkv certs create DIRECTORY --host ", logged)
         self.assertIn("no message stream from 1: it closed the connection without a response; its log may", logged)
 
 

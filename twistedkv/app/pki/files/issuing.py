@@ -12,6 +12,7 @@ members' certificates there, and :func:`given_certificates` checks them on the m
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Sequence
 from dataclasses import replace
 from datetime import datetime, timedelta
@@ -199,10 +200,10 @@ def given_certificates(directory: str | Path, hosts: Sequence[str], *, now: date
         if not fault and read_certificate(pair).not_valid_after_utc <= now:
             fault = "it has expired"
         if fault:
-            options = " ".join(("--ca <directory of the CA>", *(f"--host {host}" for host in hosts)))
+            words = [str(directory), "--ca=CA-DIRECTORY", *(f"--host={host}" for host in hosts)]
             raise CertificateFileError(
-                f"{pair.certificate} cannot be used: {fault}; create a new one with `tkv certs {directory} "
-                f"{options}`, or put the CA's key beside it"
+                f"{pair.certificate} cannot be used: {fault}; create a new one with `tkv certs create "
+                f"{shlex.join(words)}`, or put the CA's key beside it"
             )
     return files
 

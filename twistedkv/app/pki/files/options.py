@@ -84,7 +84,7 @@ def why_not_managed(config: Config) -> str:
     if not all(url.secure for url in config.listen_peer_urls) or not any(url.secure for url in config.all_client_urls):
         return "it does not use TLS for clients and on all peer URLs"
     if not _uses_own_files(config):
-        return "its options name its certificates, such as --cert-file or --auto-tls"
+        return "its options name its certificates, such as --cert-file or --auto-tls, as those of `tkv cluster` do"
     # The CA's key goes to whoever is accepted on the peer port.
     if config.peer_cert_allowed_cn != (PEER_NAME,) or config.peer_client_cert_file:
         return "its options change which peers it accepts, such as --peer-cert-allowed-cn"

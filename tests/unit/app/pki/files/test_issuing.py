@@ -285,7 +285,7 @@ class OneAuthorityTests(SynchronousTestCase):
         made = self.issue("a", "10.0.0.1")
         text = str(self.assertRaises(CertificateFileError, self.given, "a", "10.0.0.2"))
         self.assertIn("server.crt cannot be used: it is not valid for 10.0.0.2", text)
-        self.assertIn(f"`tkv certs {self.root / 'a'} --ca <directory of the CA> --host 10.0.0.2`", text)
+        self.assertIn(f"`tkv certs create {self.root / 'a'} --ca=CA-DIRECTORY --host=10.0.0.2`", text)
         self.later(366)
         self.assertIn("it has expired", str(self.assertRaises(CertificateFileError, self.given, "a", "10.0.0.1")))
         self.later(0)
