@@ -8,6 +8,7 @@ import signal
 import subprocess
 import sys
 import tempfile
+from itertools import product
 from pathlib import Path
 
 from twisted.trial.unittest import SkipTest, SynchronousTestCase
@@ -27,6 +28,14 @@ for name in "HUP", "INT", "QUIT", "TSTP", "TTIN", "TTOU", "PIPE":
 if os.isatty(0):
     os.close(os.open(os.ttyname(0), os.O_RDWR))
 os.execvp(sys.argv[1], sys.argv[1:])
+"""
+# A server with one worker. It notes each signal to stop in a file, and ends after SIGUSR1.
+_MASTER = """
+echo $$ > pid
+for name in TERM INT QUIT; do trap ": > $name" $name; done
+trap "exit 0" USR1
+./server TERM RTMIN &
+while :; do wait; done
 """
 # Each command leaves an orphan, and fails. Popen reports success if something else has taken the status.
 _FAILING_COMMANDS = """
@@ -56,6 +65,7 @@ class Case(SynchronousTestCase):
         super().setUp()
         self.home = Path(self.enterContext(tempfile.TemporaryDirectory()))
         install_programs(self.home)
+        (self.home / "master").write_text(_MASTER)
         self.orders = self.enterContext((self.home / "orders").open("r+b", buffering=0))
         self.environment = {**os.environ, "PS1": "prompt> ", "TERM": "dumb", "HISTFILE": ""}
 
@@ -94,6 +104,15 @@ class Case(SynchronousTestCase):
             self.process.send_signal(signal.Signals[f"SIG{name}"])
         self.assertEqual(self.output.expect(r"got SIG(\w+)\.")[1], name)
 
+    def expect_master_is_asked(self, name: str = "TERM") -> int:
+        """Send a signal to tkv, whose program is ``master``, and return the worker's ID when ``master`` has it."""
+        worker = self.server_pid()
+        self.master = int((self.home / "pid").read_text())
+        self.process.send_signal(signal.Signals[f"SIG{name}"])
+        until("the master has the signal", (self.home / name).exists, HANG_S)
+        (self.home / name).unlink()
+        return worker
+
     def expect_end(self, status: int) -> None:
         self.assertEqual(self.process.wait(HANG_S), status)
 
@@ -108,6 +127,18 @@ class StopTests(Case):
             self.expect_signal("TERM")
             self.order(0)
             self.expect_end(128 + signal.SIGTERM)
+
+    def test_workers(self) -> None:
+        """Workers are left to their server, also behind a script, and get SIGTERM when it has ended."""
+        for has_terminal, script in product((False, True), ("sh master", "sh -c 'sh master; :'")):
+            self.launch(f"./supervise 600 {script}", has_terminal)
+            worker = self.expect_master_is_asked()
+            os.kill(worker, signal.SIGRTMIN)  # it would be reported after a SIGTERM
+            self.expect_signal("RTMIN", is_sent=False)
+            os.kill(self.master, signal.SIGUSR1)
+            self.expect_signal("TERM", is_sent=False)
+            self.order(0)
+            self.expect_end(0 if script == "sh master" else 128 + signal.SIGTERM)
 
     def test_time_limit(self) -> None:
         """What outlasts the time limit is killed, also in another session."""
@@ -361,6 +392,34 @@ class CommandTests(Case, ProgramCase):
             self.expect_signal("QUIT", is_sent=False)
             self.order(6)
             self.expect_end(6)
+
+    def commands(self) -> list[str]:
+        """The commands that supervise a program."""
+        watch = f"{self.tkv} watch a --rev={self.kv.put('a', 'b')}"
+        run = f"{self.tkv} run --env=s/ --on-change=restart --stop-timeout=1h"
+        return [f"{self.register} --drain=0s --stop-timeout=1h", run, f"{self.tkv} lock job", watch]
+
+    def test_main_process(self) -> None:
+        """Only the main process gets a signal, unchanged. Its worker is stopped after it, even if it has succeeded."""
+        register, run, lock, watch = self.commands()
+        for command, name in (register, "INT"), (run, "TERM"), (lock, "QUIT"), (watch, "TERM"):
+            self.launch(f"{command} -- sh master")
+            os.kill(self.expect_master_is_asked(name), signal.SIGRTMIN)
+            self.expect_signal("RTMIN", is_sent=False)
+            os.kill(self.master, signal.SIGUSR1)
+            self.expect_signal("TERM", is_sent=False)
+            self.order(0)
+            self.process.wait(HANG_S)
+
+    def test_signal_group(self) -> None:
+        """With ``--signal-group``, a worker gets SIGTERM while its server is running."""
+        for number, command in enumerate(self.commands()):
+            self.launch(f"{command} --signal-group -- sh master", has_terminal=bool(number % 2))
+            self.expect_master_is_asked()
+            self.expect_signal("TERM", is_sent=False)
+            os.kill(self.master, signal.SIGUSR1)
+            self.order(0)
+            self.process.wait(HANG_S)
 
     def test_no_silent_end(self) -> None:
         """Without a program, a signal that does not mean "stop" is a failure with a message."""

@@ -14,7 +14,7 @@ from twisted.internet.defer import CancelledError, Deferred
 from twistedkv.cli.command import Command
 from twistedkv.cli.failures import CommandError, SignalError, Status
 from twistedkv.cli.output import show_response
-from twistedkv.cli.programs import KILL_AFTER_S, Program, SignalInbox
+from twistedkv.cli.programs import KILL_AFTER_S, Program, SignalInbox, signal_group_option
 from twistedkv.cli.session import run_connected
 from twistedkv.client import methods
 from twistedkv.client.concurrency.contender import Contender, until_deleted
@@ -41,7 +41,8 @@ _ELECTION_TTL_S: Final = 60  # etcd client/v3/concurrency/session.go, defaultSes
     is_flag=True,
     help=f"If the lock is lost, send SIGTERM to PROGRAM and its child processes, and SIGKILL after {KILL_AFTER_S} s.",
 )
-def lock(arguments: tuple[str, ...], ttl_s: int, no_wait: bool, stop_if_lost: bool) -> None:
+@signal_group_option
+def lock(arguments: tuple[str, ...], ttl_s: int, no_wait: bool, stop_if_lost: bool, signals_group: bool) -> None:
     """Acquire a lock, optionally while running a command.
 
     Without PROGRAM, holds the lock until you press Ctrl-C. With PROGRAM, holds the lock while PROGRAM is running, and
@@ -69,7 +70,7 @@ def lock(arguments: tuple[str, ...], ttl_s: int, no_wait: bool, stop_if_lost: bo
             if not lease.is_alive:  # in an outage while we waited; the key is about to expire
                 raise LockLostError
             if program:
-                return await _run_with_lock(channel, lease, ours, program, stop_if_lost, ttl_s)
+                return await _run_with_lock(channel, lease, ours, program, stop_if_lost, ttl_s, signals_group)
             if not await _hold_key(channel, lease, ours):
                 raise CommandError("session expired")
             return Status.OK
@@ -120,7 +121,7 @@ async def _enter_if_free(channel: Channel, lease: Lease, ours: Lock) -> bool:
 
 
 async def _run_with_lock(
-    channel: Channel, lease: Lease, held: Lock, program: Sequence[str], stops: bool, ttl_s: int
+    channel: Channel, lease: Lease, held: Lock, program: Sequence[str], stops: bool, ttl_s: int, signals_group: bool
 ) -> int:
     """Run a program while holding the lock, and return the exit status.
 
@@ -141,7 +142,14 @@ async def _run_with_lock(
     abandoned_s = min(KILL_AFTER_S, ttl_s / 3)  # a lease that is renewed in time has two thirds of its TTL left
     try:
         with SignalInbox(channel.reactor) as signals:
-            running = Program(channel.reactor, program, environment, waits_for_background=True, abandoned_s=abandoned_s)
+            running = Program(
+                channel.reactor,
+                program,
+                environment,
+                signals_group=signals_group,
+                waits_for_background=True,
+                abandoned_s=abandoned_s,
+            )
             if stops:
                 lost.addCallback(lambda _: Deferred.fromCoroutine(running.stop(0)))
             status = await signals.until_ended(running)

@@ -19,7 +19,7 @@ from twistedkv.cli.command import Command, arguments_after_dashes, settings
 from twistedkv.cli.completion import complete_key
 from twistedkv.cli.failures import CommandError, Status, hint
 from twistedkv.cli.output import Fields, Line, Unquoted, header_fields, pair_fields, pair_lines, quoted, show
-from twistedkv.cli.programs import KILL_AFTER_S, Program, reaping_orphans
+from twistedkv.cli.programs import KILL_AFTER_S, Program, reaping_orphans, signal_group_option
 from twistedkv.cli.session import run_connected
 from twistedkv.client.finding.choices import PREFIXES
 from twistedkv.client.kv.watcher import Watcher, cancel_error
@@ -42,6 +42,7 @@ class WatchArguments(NamedTuple):
 
     request: pb.WatchCreateRequest
     program: Sequence[str]
+    signals_group: bool
 
 
 @click.command(cls=Command)
@@ -53,6 +54,7 @@ class WatchArguments(NamedTuple):
 @prev_kv_option
 @click.option("--progress-notify", is_flag=True, help="Print the current revision periodically if nothing changes.")
 @click.option("-i", "--interactive", is_flag=True, help="Read watch commands from standard input.")
+@signal_group_option
 def watch(arguments: tuple[str, ...], interactive: bool, **options: Any) -> None:
     """Print changes to keys as they happen, until you press Ctrl-C.
 
@@ -73,8 +75,8 @@ def watch(arguments: tuple[str, ...], interactive: bool, **options: Any) -> None
     if interactive:
         _run_reaping(_watch_interactively)
         return
-    request, program = parse_watch(arguments, **options)
-    reason = _run_reaping(lambda channel: follow(channel, Watcher(channel, request), program))
+    request, program, signals_group = parse_watch(arguments, **options)
+    reason = _run_reaping(lambda channel: follow(channel, Watcher(channel, request), program, signals_group))
     raise CommandError("watch is canceled by the server", Status.INTERRUPTED, hint(reason, settings()))
 
 
@@ -94,6 +96,7 @@ def parse_watch(
     revision: int,
     prev_kv: bool,
     progress_notify: bool,
+    signals_group: bool,
     interactive: bool = False,
 ) -> WatchArguments:
     """Parse the arguments and options of ``watch``."""
@@ -115,7 +118,7 @@ def parse_watch(
     request = pb.WatchCreateRequest(
         key=key, range_end=range_end, start_revision=revision, prev_kv=prev_kv, progress_notify=progress_notify
     )
-    return WatchArguments(request, program or ())
+    return WatchArguments(request, program or (), signals_group)
 
 
 def _keys_from_environment() -> list[bytes]:
@@ -152,9 +155,9 @@ async def _watch_interactively(channel: Channel) -> None:
                 words = [os.fsdecode(word) for word in split_words(line)]
                 if words[:1] == ["watch"]:
                     with parser.make_context("watch", words[1:], parent=click.get_current_context()) as context:
-                        request, program = parser.invoke(context)
+                        request, program, signals_group = parser.invoke(context)
                     watchers.append(Watcher(channel, request))
-                    await _start(channel, watchers[-1], program, lines)
+                    await _start(channel, watchers[-1], program, signals_group, lines)
                 elif words == ["progress"]:
                     for watcher in watchers:
                         watcher.request_progress()
@@ -169,7 +172,11 @@ async def _watch_interactively(channel: Channel) -> None:
 
 
 def _start(
-    channel: Channel, watcher: Watcher, program: Sequence[str], lines: DeferredQueue[str | Exception]
+    channel: Channel,
+    watcher: Watcher,
+    program: Sequence[str],
+    signals_group: bool,
+    lines: DeferredQueue[str | Exception],
 ) -> Deferred[None]:
     """Start to follow a watch. Fires when the server has created it, so that a later ``progress`` includes it."""
     created: Deferred[None] = Deferred()
@@ -181,7 +188,7 @@ def _start(
     def fail(failure: Failure) -> None:
         lines.put(failure.value if isinstance(failure.value, Exception) else EOFError())
 
-    following = Deferred.fromCoroutine(follow(channel, watcher, program, on_created))
+    following = Deferred.fromCoroutine(follow(channel, watcher, program, signals_group, on_created))
     following.addErrback(fail).addCallback(on_created)
     return created
 
@@ -215,7 +222,11 @@ class _StandardInput:
 
 
 async def follow(
-    channel: Channel, watcher: Watcher, program: Sequence[str], on_created: Callable[[], None] = lambda: None
+    channel: Channel,
+    watcher: Watcher,
+    program: Sequence[str],
+    signals_group: bool,
+    on_created: Callable[[], None] = lambda: None,
 ) -> str:
     """Print the events of a watch, and run ``program`` for each, until the server cancels the watch.
 
@@ -236,7 +247,7 @@ async def follow(
                     click.echo(f"progress notify: {response.header.revision}")
                 _show_events(response)
                 for event in response.events if program else ():
-                    await _run_for_event(channel.reactor, program, response.header.revision, event)
+                    await _run_for_event(channel.reactor, program, signals_group, response.header.revision, event)
     except ConnectError:
         raise
     except KVError as error:
@@ -248,7 +259,9 @@ async def follow(
     return reason
 
 
-async def _run_for_event(reactor: Reactor, program: Sequence[str], revision: int, event: Event) -> None:
+async def _run_for_event(
+    reactor: Reactor, program: Sequence[str], signals_group: bool, revision: int, event: Event
+) -> None:
     """Run the user's program with the environment variables that etcdctl sets."""
     environment = {
         "ETCD_WATCH_REVISION": str(revision),
@@ -256,7 +269,7 @@ async def _run_for_event(reactor: Reactor, program: Sequence[str], revision: int
         "ETCD_WATCH_KEY": quoted(event.kv.key),
         "ETCD_WATCH_VALUE": quoted(event.kv.value),
     }
-    running = Program(reactor, program, environment, abandoned_s=KILL_AFTER_S)
+    running = Program(reactor, program, environment, signals_group=signals_group, abandoned_s=KILL_AFTER_S)
     try:
         status = await running.when_ended()
     except CancelledError:

@@ -5,6 +5,7 @@ signals on, ``reaping.py`` collects orphans, and ``companions.py`` has two small
 """
 
 from twistedkv.cli.programs.inbox import SignalInbox, run_program, run_until
+from twistedkv.cli.programs.options import signal_group_option
 from twistedkv.cli.programs.program import KILL_AFTER_S, STOP_SIGNALS, Program, find_program
 from twistedkv.cli.programs.reaping import reaping_orphans
 
@@ -17,4 +18,5 @@ __all__ = [
     "reaping_orphans",
     "run_program",
     "run_until",
+    "signal_group_option",
 ]

@@ -104,8 +104,8 @@ class SignalInbox:
         while True:
             arrival = await self._queue.get()
             if arrival.number in STOP_SIGNALS:
-                if arrival.number == signal.SIGQUIT and not arrival.is_delivered:
-                    self._stop_signal = signal.SIGQUIT  # nginx and php-fpm finish their requests only after this one
+                if arrival.number != signal.SIGTERM and not arrival.is_delivered:
+                    self._stop_signal = arrival.number  # nginx, for example, finishes its requests only after SIGQUIT
                 return
             reloads = arrival.number == signal.SIGHUP and on_hangup is not None and not self._has_lost_terminal()
             if reloads and on_hangup is not None:
@@ -181,11 +181,15 @@ class SignalInbox:
 
 
 async def run_program(
-    reactor: Reactor, arguments: Sequence[str], environment: Mapping[str, str], stop_timeout_s: float
+    reactor: Reactor,
+    arguments: Sequence[str],
+    environment: Mapping[str, str],
+    stop_timeout_s: float,
+    signals_group: bool = False,
 ) -> int:
     """Run a program as an init process does, until it and all that it has started have ended. Returns its status."""
     with SignalInbox(reactor, stop_timeout_s) as signals:
-        program = Program(reactor, arguments, environment)
+        program = Program(reactor, arguments, environment, signals_group=signals_group)
         status = await signals.until_ended(program)
         await signals.stop(program, stop_timeout_s)
     return status

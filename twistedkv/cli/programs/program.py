@@ -34,8 +34,9 @@ from twistedkv.waiting.deferreds import DeferredGroup
 KILL_AFTER_S: Final = 5
 STOP_SIGNALS: Final = (signal.SIGTERM, signal.SIGINT, signal.SIGQUIT)
 
-# Other signals are for the main process: SIGTTIN gives gunicorn another worker, but would suspend the workers.
-_FOR_THE_GROUP: Final = (*STOP_SIGNALS, signal.SIGTSTP, signal.SIGCONT)
+# Other signals are for the main process, which manages its workers: SIGTERM would end the tasks of Celery's workers,
+# and SIGTTIN, which gives gunicorn another worker, would suspend them.
+_JOB_CONTROL: Final = (signal.SIGTSTP, signal.SIGCONT)
 # What a terminal sends to whole process groups.
 _TO_THE_FOREGROUND: Final = (signal.SIGINT, signal.SIGQUIT, signal.SIGWINCH, signal.SIGTSTP)
 _TO_THE_BACKGROUND: Final = (signal.SIGTTIN, signal.SIGTTOU)
@@ -93,6 +94,7 @@ class Program:
     keeps running, until :meth:`stop` is called.
 
     Args:
+        signals_group: ``STOP_SIGNALS`` go to the whole process group, as with ``tini -g``.
         waits_for_background: a program that ends by itself has ended only when its processes have, except daemons.
         abandoned_s: if only tkv is killed, the program gets SIGTERM and this time to end. With None, it keeps running.
 
@@ -111,6 +113,7 @@ class Program:
         arguments: Sequence[str],
         environment: Mapping[str, str],
         *,
+        signals_group: bool = False,
         waits_for_background: bool = False,
         abandoned_s: float | None = None,
     ) -> None:
@@ -118,11 +121,13 @@ class Program:
         self.ended_by: int | None = None
         self._reactor = reactor
         self._name = arguments[0]
+        self._signals_group = signals_group
         self._waits_for_background = waits_for_background
         self._main_status: int | None = None
         self._stop = _Stop()
         self._is_stopping = False
         self._interrupted_timeout_s: float | None = None  # after SIGINT or SIGQUIT, which a program may survive
+        self._is_group_interrupted = False
         self._waiting = DeferredGroup[int]()
         self._poll: IDelayedCall | None = None
 
@@ -152,19 +157,14 @@ class Program:
 
     def signal(self, number: int) -> None:
         """Send a signal to the main process, or to those that it has left behind. Some signals go to the group."""
-        if number in _FOR_THE_GROUP:
-            self._family.signal_group(number)
-        elif self._main_status is None:
-            self._family.main.send(number)
-        else:
-            self._family.refresh()
-            send(self._family.roots(), number)
+        self._send(number)
 
     def ask_to_stop(self, number: int, timeout_s: float, is_delivered: bool = False) -> None:
-        """Send one of ``STOP_SIGNALS`` to the process group.
+        """Send one of ``STOP_SIGNALS``, as :meth:`signal` does.
 
         After SIGTERM, the program has ``timeout_s`` to end. It may go on after the other signals, as an interactive
-        program does, so their time limit begins if the main process fails.
+        program does, so their time limit begins when the main process ends. If the whole group has had the signal, the
+        main process has to fail for that.
 
         Args:
             is_delivered: the signal was sent to the process group that the program shares with tkv.
@@ -174,12 +174,13 @@ class Program:
             self._begin_stop(timeout_s)
         else:
             self._interrupted_timeout_s = timeout_s
+            self._is_group_interrupted = is_delivered or self._signals_group
 
     async def stop(self, timeout_s: float, number: int = STOP_SIGNALS[0]) -> None:
-        """Send SIGTERM or ``number`` to the process group, and wait until all processes of the program have ended.
+        """Send SIGTERM or ``number`` as :meth:`signal` does, and wait until all processes of the program have ended.
 
-        A process in another group is left to its parent, which may be a supervisor, and gets SIGTERM when the parent
-        has ended. After ``timeout_s``, all get SIGTERM that have not had it, and ``KILL_AFTER_S`` later SIGKILL.
+        Each other process is left to its parent, and gets SIGTERM when the parent and the main process have ended.
+        After ``timeout_s``, all get SIGTERM that have not had it, and ``KILL_AFTER_S`` later SIGKILL.
         """
         if self.status is not None:
             if self._is_stopping:
@@ -222,7 +223,7 @@ class Program:
     def _main_ended(self, code: int) -> None:
         self.ended_by = -code if code < 0 else None
         self._main_status = 128 - code if code < 0 else code
-        if code and self._interrupted_timeout_s is not None:
+        if self._interrupted_timeout_s is not None and (code or not self._is_group_interrupted):
             self._begin_stop(self._interrupted_timeout_s)
             return
         if self._waits_for_background and not self._is_stopping:
@@ -231,12 +232,26 @@ class Program:
                 _say(f"{self._name} has ended; waiting for what it has left running ({_listed(background)})")
         self._check(_FIRST_POLL_S)
 
+    def _send(self, number: int) -> set[Process]:
+        """Returns the receivers."""
+        if number in _JOB_CONTROL or (self._signals_group and number in STOP_SIGNALS):
+            return self._family.signal_group(number)
+        self._family.refresh()
+        return send(self._leaders(), number)
+
+    def _leaders(self) -> set[Process]:
+        """The main process, or those that it has left without a parent."""
+        if self._main_status is not None:
+            return self._family.roots()
+        main = self._family.main
+        return {each for each in self._family.members if each == main} or {main}  # a member knows what it ignores
+
     def _signal_stop(self, number: int, is_delivered: bool) -> None:
         if is_delivered:
             self._family.refresh()
             receivers = self._family.in_group(os.getpgrp())
         else:
-            receivers = self._family.signal_group(number)
+            receivers = self._send(number)
         self._note_stop(receivers, number)
 
     def _note_stop(self, receivers: set[Process], number: int) -> None:
@@ -278,9 +293,11 @@ class Program:
         elif now_s >= stop.limit_s and stop.kill_s == math.inf:
             stop.kill_s = now_s + KILL_AFTER_S
             self._terminate(family.members)
-        else:
+        elif self._signals_group:
             for orphan in family.roots() - stop.asked:
                 self._terminate(family.group_of(orphan))
+        else:
+            self._terminate(self._leaders() - stop.asked)
 
     def _give_up(self) -> bool:
         """Whether the remaining processes have outlasted SIGKILL for too long. If so, name them, as systemd does."""

@@ -15,7 +15,7 @@ from twisted.internet.task import deferLater
 from twistedkv.cli.command import Command, arguments_after_dashes
 from twistedkv.cli.failures import Status, as_command_error
 from twistedkv.cli.options import Duration
-from twistedkv.cli.programs import Program, SignalInbox, find_program, run_until
+from twistedkv.cli.programs import Program, SignalInbox, find_program, run_until, signal_group_option
 from twistedkv.cli.services.following import Wait, log_to_terminal, stop_timeout_option
 from twistedkv.cli.services.readiness import notify_ready, withholding_readiness
 from twistedkv.cli.services.servicefile import ServiceFile, instance_with_port
@@ -62,18 +62,19 @@ _INSTANCE_FLAGS: Final = ("--tag", "--meta", "--weight", "--check")  # and all t
 @click.option("--check-cacert", metavar="FILE", help="CA of an https:// check, instead of the system's.")
 @click.option("--check-insecure", is_flag=True, help="Do not verify the certificate of an https:// check.")
 @click.option("--ttl", type=Wait(), default="10s", show_default=True, help="How long a killed instance stays.")
-@click.option("--drain", type=Wait(), default="2s", show_default=True, help="Time between leaving and SIGTERM.")
+@click.option("--drain", type=Wait(), default="2s", show_default=True, help="Time from leaving to the signal.")
 @stop_timeout_option
-def register(words: Sequence[str], file: str | None, **options: Any) -> None:
+@signal_group_option
+def register(words: Sequence[str], file: str | None, signals_group: bool, **options: Any) -> None:
     """Keep an instance registered while PROGRAM runs and the check passes.
 
     NAME has lower-case letters, digits and dashes. ADDRESS is the host and port by which others reach the instance.
     Without a check, it is registered at once, possibly before the program listens. Without PROGRAM, this runs until it
     is stopped.
 
-    On SIGTERM or SIGINT, the instance leaves first, so that no new requests are sent to it, and then the program is
-    stopped. A second signal ends the drain early. After SIGQUIT the program gets SIGQUIT, which is how nginx finishes
-    its requests. Ctrl-C in a terminal reaches it at once. Other signals and the exit status are passed on.
+    On SIGTERM, SIGINT or SIGQUIT, the instance leaves first, so that no new requests are sent to it, and then the
+    program gets that signal. A second signal ends the drain early. Ctrl-C in a terminal reaches the program at once,
+    and SIGTERM follows after the drain. Other signals and the exit status are passed on.
 
     If a second tkv registers the same name and address, it takes over once its checks pass. The first one takes the
     instance back when the second one ends.
@@ -106,7 +107,7 @@ def register(words: Sequence[str], file: str | None, **options: Any) -> None:
             raise click.UsageError("give NAME and ADDRESS, or --file")
     if program:
         find_program(program[0])
-    _register(what, offers, source, program, options["ttl"], options["drain"], options["stop_timeout_s"])
+    _register(what, offers, source, program, options["ttl"], options["drain"], options["stop_timeout_s"], signals_group)
 
 
 @connected
@@ -120,6 +121,7 @@ async def _register(
     ttl_s: float,
     drain_s: float,
     stop_timeout_s: float,
+    signals_group: bool,
 ) -> None:
     log_to_terminal()
     registrations = Registrations(channel, what, offers, max(1, round(ttl_s)), drain_s)
@@ -128,7 +130,7 @@ async def _register(
         signals = stack.enter_context(SignalInbox(channel.reactor))
         stack.push_async_callback(registrations.__aexit__)  # the reports stay until the program has ended
         environment = stack.enter_context(withholding_readiness(channel.reactor))
-        running = Program(channel.reactor, program, environment) if program else None
+        running = Program(channel.reactor, program, environment, signals_group=signals_group) if program else None
         stopping = Deferred.fromCoroutine(signals.until_stop(running, on_hangup=source.reload if source else None))
         try:
             ended = [running.when_ended()] if running else []

@@ -175,6 +175,7 @@ class Supervisor:
     Args:
         other_than: waits for valid variables that differ from its argument, and returns them.
         on_change: the turn for restarts, or the signal to send instead.
+        signals_group: see :class:`Program`.
     """
 
     def __init__(
@@ -186,6 +187,7 @@ class Supervisor:
         on_change: Turn | signal.Signals,
         timing: Timing,
         signals: SignalInbox,
+        signals_group: bool = False,
     ) -> None:
         self._reactor = reactor
         self._arguments = arguments
@@ -193,6 +195,7 @@ class Supervisor:
         self._on_change = on_change
         self._timing = timing
         self._signals = signals
+        self._signals_group = signals_group
         self._latest: Environment = {}
         self._changes = DeferredGroup[None]()
         self._reports_readiness = False  # an earlier program has sent READY=1
@@ -287,7 +290,9 @@ class Supervisor:
     def _start(self, variables: Environment) -> _Started:
         readiness = Readiness(self._reactor)
         readiness.listen()
-        program = Program(self._reactor, self._arguments, variables | readiness.environment)
+        program = Program(
+            self._reactor, self._arguments, variables | readiness.environment, signals_group=self._signals_group
+        )
         return _Started(program=program, variables=variables, readiness=readiness)
 
     async def _stop(self, turn: Turn) -> None:

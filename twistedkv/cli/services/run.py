@@ -16,7 +16,7 @@ from twisted.internet.task import deferLater
 
 from twistedkv.cli.command import Command
 from twistedkv.cli.failures import CommandError, Status
-from twistedkv.cli.programs import SignalInbox, find_program, run_program
+from twistedkv.cli.programs import SignalInbox, find_program, run_program, signal_group_option
 from twistedkv.cli.services.following import (
     Attempts,
     Reading,
@@ -116,7 +116,12 @@ class Variables:
 
 
 async def _supervise(
-    source: Variables, arguments: Sequence[str], on_change: Turn | signal.Signals, settle_s: float, timing: Timing
+    source: Variables,
+    arguments: Sequence[str],
+    on_change: Turn | signal.Signals,
+    settle_s: float,
+    timing: Timing,
+    signals_group: bool,
 ) -> int:
     """Run the program until it ends by itself or by a signal from outside, and return its status."""
     log_to_terminal()
@@ -129,6 +134,7 @@ async def _supervise(
             on_change=on_change,
             timing=timing,
             signals=signals,
+            signals_group=signals_group,
         )
         return await supervisor.run(variables)
 
@@ -172,6 +178,7 @@ def _action(_: click.Context, __: click.Parameter, text: str | None) -> str | si
 )
 @settle_option
 @stop_timeout_option
+@signal_group_option
 def run(
     program: Sequence[str],
     prefixes: Sequence[str],
@@ -179,6 +186,7 @@ def run(
     allow: Sequence[str],
     restart_group: str | None,
     settle_s: float,
+    signals_group: bool,
     **times: float,
 ) -> None:
     """Run a program with keys as its environment variables.
@@ -208,13 +216,14 @@ def run(
         async def supervise(channel: Channel) -> int:
             turn = Turn(channel, group, SPREAD_PAUSES * timing.pause_s)
             action = on_change if isinstance(on_change, signal.Signals) else turn
-            return await _supervise(source(channel), program, action, settle_s, timing)
+            return await _supervise(source(channel), program, action, settle_s, timing, signals_group)
 
         raise click.exceptions.Exit(run_connected(supervise))
     if os.getpid() == 1:  # the program would have to reap orphans, and would ignore signals that it does not handle
 
         async def run_as_init(kv: Channel) -> int:
-            return await run_program(kv.reactor, program, await source(kv).first(), times["stop_timeout_s"])
+            variables = await source(kv).first()
+            return await run_program(kv.reactor, program, variables, times["stop_timeout_s"], signals_group)
 
         raise click.exceptions.Exit(run_connected(run_as_init))
     variables = run_connected(lambda kv: source(kv).first())
