@@ -154,10 +154,20 @@ class ListTests(ConsulCase):
 
     def test_other_requests(self) -> None:
         """None gets a 404, which means "no such key"."""
-        for target in ("kv/a?recurse", "catalog/nodes", "health/connect/web", "status/leader", "", "%ff"):
+        for target in ("kv/a?recurse", "catalog/nodes", "health/connect/web", "status", "", "%ff"):
             self.assertEqual([self.get(target, method=each).status for each in ("GET", "PUT")], [501, 501], target)
         self.assertEqual([self.get(each, method="PUT").status for each in (WEB, "agent/self")], [405, 405])
         self.assertEqual([self.get(each).status for each in ("health/service/", "health/state/sick")], [400, 400])
+
+    def test_status(self) -> None:
+        """The address at which it was asked is the leader and the only peer. Without a cluster, there is no leader."""
+        own = StringTransport().getHost()
+        address = f"{own.host}:{own.port}"
+        self.assertEqual([self.get(f"status/{each}").json for each in ("leader", "peers")], [address, [address]])
+        self.assertEqual(self.get("status/leader?dc=other").status, 500)
+        self.assertEqual(self.get("status/leader", method="PUT").status, 405)
+        self.serve(Catalog(self.channel()))
+        self.assertEqual([self.get(f"status/{each}").json for each in ("leader", "peers")], ["", [address]])
 
     def test_datacenter(self) -> None:
         """Only its own one is answered."""

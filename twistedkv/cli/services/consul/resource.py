@@ -9,10 +9,11 @@ from contextlib import suppress
 from functools import cached_property
 from http import HTTPStatus
 from random import Random
-from typing import Final
+from typing import Any, Final
 
 import click
 import ifaddr
+import orjson
 from twisted.internet.interfaces import IReactorTime
 from twisted.web.resource import Resource
 from twisted.web.server import Request
@@ -36,9 +37,10 @@ _STATES: Final = {
     "maintenance": Kind.NO_CHECKS,  # in Consul, too, the check of a maintenance is critical
     "unknown": Kind.NO_CHECKS,
 }
+_AGENT, _LEADER, _PEERS = ["agent", "self"], ["status", "leader"], ["status", "peers"]
 _ONLY_THESE: Final = (
-    "This is twistedkv. Of Consul's API it answers only GET of /v1/agent/self, /v1/catalog/services, "
-    "/v1/catalog/service/NAME, /v1/health/service/NAME and /v1/health/state/STATE. "
+    "This is twistedkv. Of Consul's API it answers only GET of /v1/agent/self, /v1/status/leader, /v1/status/peers, "
+    "/v1/catalog/services, /v1/catalog/service/NAME, /v1/health/service/NAME and /v1/health/state/STATE. "
     "Use tkv to register services and for keys and locks."
 )
 
@@ -90,21 +92,33 @@ class ConsulAPI(Resource):
 
     async def _body(self, request: Request) -> bytes:
         _version, *path = (each.decode(errors="replace") for each in request.postpath or () if each)
-        topic = None if path == ["agent", "self"] else _topic(path)
+        topic = None if path in (_AGENT, _LEADER, _PEERS) else _topic(path)
         if request.method not in (b"GET", b"HEAD"):
             request.setHeader(b"Allow", b"GET, HEAD")
             raise Refusal(_ONLY_THESE, HTTPStatus.METHOD_NOT_ALLOWED)
         _, _, parameters = request.uri.decode(errors="replace").partition("?")
         query = Query.parse(parameters, (request.getHeader(b"Cache-Control") or b"").decode("latin-1"))
-        if topic is None:
-            body = agent(self._node_name, self._datacenter)
-            return indented(body) if query.is_pretty else body
-        return await self._list(request, topic, query)
+        if topic is not None:
+            return await self._list(request, topic, query)
+        body = agent(self._node_name, self._datacenter) if path == _AGENT else self._status(request, path, query)
+        return indented(body) if query.is_pretty else body
 
-    async def _list(self, request: Request, topic: Topic, query: Query) -> bytes:
+    def _status(self, request: Request, path: Sequence[str], query: Query) -> bytes:
+        """This process is the only server that the client knows. As in Consul, the leader is "" during an outage."""
+        self._check_datacenter(query)
+        own: Any = request.getHost()
+        address = f"[{own.host}]:{own.port}" if ":" in own.host else f"{own.host}:{own.port}"
+        if path == _PEERS:
+            return orjson.dumps([address])
+        return orjson.dumps(address if self._catalog.is_loaded and self._catalog.is_current else "")
+
+    def _check_datacenter(self, query: Query) -> None:
         if query.datacenter not in ("", self._datacenter):
             advice = f"this one is {self._datacenter}; to rename it, start tkv service serve with --datacenter"
             raise Refusal(f"No path to datacenter: {advice}", HTTPStatus.INTERNAL_SERVER_ERROR)
+
+    async def _list(self, request: Request, topic: Topic, query: Query) -> bytes:
+        self._check_datacenter(query)
         if not self._catalog.is_loaded:  # an empty list would make the client forget what it knows
             raise Refusal("No cluster leader: the services have not been read yet", HTTPStatus.SERVICE_UNAVAILABLE)
         self._checked_age_s(query)
