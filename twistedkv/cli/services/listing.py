@@ -93,7 +93,7 @@ def _show(statuses: Sequence[Status]) -> None:
     columns: dict[str, Callable[[Status], str]] = {
         "SERVICE": lambda each: each.instance.service,
         "ADDRESS": lambda each: each.instance.address,
-        "TAGS": lambda each: ",".join(each.instance.tags),
+        "TAGS": lambda each: ",".join(f'"{tag}"' if "," in tag else tag for tag in each.instance.tags),
         "AGE": lambda each: age(each.instance.since),
         "STATE": state,
     }

@@ -34,7 +34,7 @@ _INSTANCE_FLAGS: Final = ("--tag", "--meta", "--weight", "--check")  # and all t
 )
 @click.argument("words", nargs=-1, metavar="[NAME ADDRESS] [-- PROGRAM...]")
 @click.option("--file", metavar="FILE", help="Register the instances in this YAML file instead, and follow it.")
-@click.option("--tag", "tags", multiple=True, metavar="TAG", help="A label without commas. Can be repeated.")
+@click.option("--tag", "tags", multiple=True, metavar="TAG", help="A label of the instance. Can be repeated.")
 @click.option("--meta", multiple=True, metavar="NAME=VALUE", help="Metadata of the instance. Can be repeated.")
 @click.option("--weight", type=int, default=1, show_default=True, help="Its share of the requests.")
 @click.option(
@@ -68,7 +68,7 @@ _INSTANCE_FLAGS: Final = ("--tag", "--meta", "--weight", "--check")  # and all t
 def register(words: Sequence[str], file: str | None, signals_group: bool, **options: Any) -> None:
     """Keep an instance registered while PROGRAM runs and the check passes.
 
-    NAME has lower-case letters, digits and dashes. ADDRESS is the host and port by which others reach the instance.
+    NAME has lower-case letters, digits, _ and -. ADDRESS is the host and port by which others reach the instance.
     Without a check, it is registered at once, possibly before the program listens. Without PROGRAM, this runs until it
     is stopped.
 

@@ -85,7 +85,7 @@ class Catalog(PersistentTask):
 
     def __init__(self, channel: Channel, name: str = "", *, probe: Probe | None = None) -> None:
         if name and not is_service_name(name):
-            raise ValueError(f"{name!r} cannot be the name of a service; use lower-case letters, digits and dashes")
+            raise ValueError(f"{name!r} cannot be the name of a service; use lower-case letters, digits, _ and -")
         super().__init__(channel, f"follow the service {name}" if name else "follow the services")
         self.is_loaded = False
         folder = name.encode() + b"/" if name else b""

@@ -27,7 +27,7 @@ MAX_META_PAIRS: Final = 64  # these three are Consul's limits, too
 MAX_META_NAME_LENGTH: Final = 128
 MAX_META_VALUE_LENGTH: Final = 512
 
-_LABEL: Final = re.compile(r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?")  # RFC 1123 §2.1
+_LABEL: Final = re.compile(r"[a-z0-9_]([a-z0-9_-]{0,61}[a-z0-9_])?")  # RFC 1123 §2.1, and _ as in Consul
 _HOST: Final = re.compile(r"(?=.{1,253}\Z)(?![0-9.]+\Z)([a-z0-9_][a-z0-9_-]{0,62})(\.[a-z0-9_][a-z0-9_-]{0,62})*")
 _META_NAME: Final = re.compile(rf"[A-Za-z0-9_-]{{1,{MAX_META_NAME_LENGTH}}}")
 _PORTS: Final = {"http": 80, "https": 443}
@@ -48,7 +48,7 @@ class Instance:
     """One instance of a service: ``Instance("web", "10.0.0.5:8080", tags=["v2"])``. Instances are immutable.
 
     Attributes:
-        service: the name of the service, in lower-case letters, digits and dashes.
+        service: the name of the service, in lower-case letters, digits, ``_`` and ``-``.
         address: ``host:port``. The argument may also be a URL, or lack the port.
         tags: labels by which clients can select instances.
         since: when the instance was registered; None if its key does not say.
@@ -164,14 +164,16 @@ def time_of(text: str | None) -> datetime | None:
 
 
 def is_service_name(name: str) -> bool:
-    """Whether keys with this name count. They may have ``_`` and ``.``, which :func:`prefix_of` does not allow."""
+    """Whether keys with this name count. They may have ``.``, which :func:`prefix_of` does not allow."""
     return re.fullmatch(r"[a-z0-9_.-]+", name) is not None  # templates write the name as it is
 
 
 def prefix_of(service: str) -> bytes:
     """The prefix of a service's keys. Raises ValueError if DNS cannot have the name."""
     if not _LABEL.fullmatch(service):
-        raise ValueError(f"{service!r} cannot be a name in DNS; use up to 63 lower-case letters, digits and dashes")
+        raise ValueError(f"{service!r} cannot be a name in DNS; use up to 63 lower-case letters, digits, _ and -")
+    if service == "_tcp":
+        raise ValueError("_tcp is part of the names of SRV records; give the service another name")
     return SERVICES + service.encode() + b"/"
 
 
@@ -212,8 +214,8 @@ def counted_keys(by_key: Mapping[bytes, Instance]) -> list[bytes]:
 
 def _checked_tags(tags: Iterable[str]) -> tuple[str, ...]:
     found = (tags,) if isinstance(tags, str) else tuple(tags)
-    if not all(isinstance(tag, str) and tag and tag.isprintable() and "," not in tag for tag in found):
-        raise ValueError("a tag must be printable text without commas")
+    if not all(isinstance(tag, str) and tag and tag.isprintable() for tag in found):
+        raise ValueError("a tag must be printable text")
     return found
 
 

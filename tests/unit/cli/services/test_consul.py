@@ -107,6 +107,12 @@ class ListTests(ConsulCase):
         again = self.get("catalog/service/db").json[0]
         self.assertEqual((again["ID"], again["ServiceID"]), (entries[-1]["ID"], entries[-1]["ServiceID"]))
 
+    def test_comma_and_underscore(self) -> None:
+        """A tag with a comma stays one tag."""
+        self.change(registered(Instance("my_shop", "10.0.0.3:80", ["a,b"])))
+        self.assertEqual(self.get("catalog/services").json["my_shop"], ["a,b"])
+        self.assertEqual([self.hosts(f"health/service/my_shop?tag={tag}") for tag in ("a,b", "a")], [["10.0.0.3"], []])
+
     def test_states(self) -> None:
         """Sick and disabled instances are critical. Those that leave, or have only a maintenance, are not there."""
         self.change(registered(A, WELL, SICK), registered(B, WELL, maintenance="new disk"))

@@ -297,6 +297,14 @@ class NameTests(DNSCase):
             self.assertEqual(self.addresses(name, dns.SRV), [f"10-0-1-1.{DB}"], name)
         self.assertEqual(self.addresses(f"replica.{DB}", dns.AAAA), ["fd00::2"])
 
+    def test_underscores(self) -> None:
+        """A service with underscores has all its names, and so has a tag with a comma."""
+        for service in ("my_db", "_db"):
+            self.add(Instance(service, "10.0.2.1:5432", ["a,b"]))
+            for name in (service, f"a,b.{service}", f"_{service}._tcp", f"_{service}._a,b"):
+                (target,) = self.addresses(f"{name}.service.internal", dns.SRV)
+                self.assertEqual(self.addresses(target), ["10.0.2.1"], name)
+
     def test_missing_names(self) -> None:
         """RFC 8020: a name is NXDOMAIN only if no name is below it."""
         for name, code in (

@@ -101,6 +101,12 @@ class TemplateTests(_Case):
         script = self.render("printf '<%s>' {{ key('k') | shell }}")
         self.assertEqual(subprocess.check_output(["sh", "-c", script]).decode(), f"<{text}>")
 
+    def test_comma_and_underscore(self) -> None:
+        """A tag with a comma is one tag."""
+        self.keys[b"services/my_shop/1"] = b'{"Addr": "a:1", "Tags": ["a,b"]}'
+        source = "{{ service('my_shop', 'a,b') | length }}{{ service('my_shop', 'a') | length }}"
+        self.assertEqual(self.render(source), "10")
+
     def test_names_of_services(self) -> None:
         """Case does not matter, and a name or tag that nothing can have is an error, also after ``services()``."""
         self.keys[b"services/by.hand/1"] = b"a:1"

@@ -18,13 +18,20 @@ class InstanceTests(MemoryClusterCase):
         self.assertEqual([fields[name] for name in ("Op", "Addr", "Metadata")], [0, "[::1]:80", None])
         self.assertIsNotNone(Instance.parse(instance.key, instance.encoded()).since)
 
+    def test_names_as_in_consul(self) -> None:
+        """A name may have underscores, and a tag commas."""
+        for name in ("my_shop", "_shop", "shop_"):
+            instance = Instance(name, "a:1", ["middlewares=login,compress"])
+            parsed = Instance.parse(instance.key, instance.encoded())
+            self.assertEqual((parsed.service, parsed.tags), (name, ("middlewares=login,compress",)))
+
     def test_refused(self) -> None:
         """An address that nobody can reach, a bad tag and a name that DNS cannot have are refused."""
         for address in ("", ":80", "80", "0.0.0.0:80", "a:0", "a:65536", "a b", "a;b", "a:1/b", "a:1#b", "1.2.3.256"):
             self.assertRaises(ValueError, Instance, "web", address)
-        for tag in ("", "a,b", "a\n"):
+        for tag in ("", "a\n"):
             self.assertRaises(ValueError, Instance, "web", "a:1", [tag])
-        for name in ("", "Web", "a_b", "a.b", "a/b", "-a", "a" * 64, "a\n"):
+        for name in ("", "Web", "_tcp", "a.b", "a/b", "-a", "a" * 64, "a\n"):
             self.assertRaises(ValueError, getattr, Instance(name, "a:1"), "key")
 
     def test_services(self) -> None:

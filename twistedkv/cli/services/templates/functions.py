@@ -58,10 +58,10 @@ class Functions:
         service = given.lower()
         if name is None or not is_service_name(service):
             raise ValueError(
-                f"{given!r} cannot be the name of a service, which has letters, digits and dashes; "
+                f"{given!r} cannot be the name of a service, which has letters, digits, _ and -; "
                 "only passing instances are listed, and a tag is the second argument"
             )
-        if tag and (not isinstance(tag, str) or "," in tag):
+        if tag and not isinstance(tag, str):
             raise ValueError(f"{tag!r} cannot be a tag; give one tag, as text")
         found = self._find(service) if self._all is None else self._all.get(service, [])
         if "." in service and not found:  # such a name cannot be registered, but keys that were put by hand count
