@@ -33,6 +33,7 @@ from tests.support.logs import logged_warnings
 from tests.support.servers.processes import HANG_S
 from twistedkv.client.asyncioreactor import LoopReactor
 from twistedkv.client.concurrency.checks import Check, Health, runners
+from twistedkv.client.concurrency.checks.http import MAX_REDIRECTS
 from twistedkv.client.kv.statuses import CheckResult
 from twistedkv.pb.health_pb2 import HealthCheckRequest, HealthCheckResponse
 
@@ -165,11 +166,57 @@ class HttpTests(ProbeCase):
 
     @deferred
     async def test_redirect(self) -> None:
-        """It passes and is not followed, so the headers reach no other server. Neither do they reach a proxy."""
-        other = self.answering()
+        """One to another host passes and is not followed, so the headers reach no other server, nor a proxy."""
+        other = self.answering().replace("127.0.0.1", "localhost")
         self.patch(os, "environ", {**os.environ, "http_proxy": f"http://{other}", "no_proxy": ""})
         address = self.answering(f"HTTP/1.1 302 Found\r\nLocation: http://{other}/\r\n\r\n".encode())
-        self.assertEqual((await self.first(f"http://{address}"), len(self.requests)), ((True, "HTTP/1.1 302 Found"), 1))
+        is_passing, output = await self.first(f"http://{address}")
+        self.assertEqual((is_passing, "302" in output, len(self.requests)), (True, True, 1))
+
+    def redirecting(self, location: str, status: int = 301, last: bytes = OK) -> str:
+        """The URL of a page that redirects. All other pages of its server answer with ``last``."""
+
+        def answer(connection: socket.socket) -> None:
+            moved = f"HTTP/1.1 {status} Moved\r\nLOCATION: {location.format(port=connection.getsockname()[1])}\r\n\r\n"
+            connection.sendall(moved.encode() if self.requests[-1].startswith(b"GET /a/up ") else last)
+
+        return f"http://{self.serve(answer)}/a/up"
+
+    @deferred
+    async def test_redirect_on_the_same_server(self) -> None:
+        """It is followed with the same headers, however it is written, and the last response decides."""
+        headers = {"Host": "Web.example", "X-Token": "a"}
+        for status, location, path in (
+            (301, "/a/Up/", "/a/Up/"),
+            (302, "../b?c=d#e", "/b?c=d"),
+            (303, "http://127.0.0.1:{port}/b", "/b"),
+            (307, "http://web.example/b", "/b"),
+            (308, "//web.example:{port}/ü b", "/%C3%BC%20b"),
+        ):
+            await self.fails("503", self.redirecting(location, status, b"HTTP/1.1 503 No\r\n\r\n"), headers=headers)
+            self.assertEqual((self.requests[-1].split()[1].decode(), b"X-Token" in self.requests[-1]), (path, True))
+        self.assertEqual(await self.first(self.redirecting("/b")), (True, "HTTP/1.1 200 OK: ok"))
+
+    @deferred
+    async def test_redirect_to_another_port(self) -> None:
+        """It is followed without the headers, unless it leads to TLS, for which the check's CA applies."""
+        ca = authority(self.directory / "ca")
+        pair, context = signed_pair(ca, self.directory / "pair", "127.0.0.1"), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        context.load_cert_chain(pair.certificate, pair.key)
+        secure = f"https://{self.answering(context=context)}"
+        for location in (f"http://{self.answering()}", secure):
+            result = await self.first(self.redirecting(location), headers={"X-Token": "a"}, verify=ca.certificate)
+            self.assertEqual(result, (True, "HTTP/1.1 200 OK: ok"))
+            self.assertEqual(b"X-Token" in self.requests[-1], location == secure)
+        await self.fails("verify failed", self.redirecting(secure))
+
+    @deferred
+    async def test_redirect_without_an_end(self) -> None:
+        """A loop, an invalid URL and a server that does not answer are failures."""
+        await self.fails(str(MAX_REDIRECTS), self.redirecting("/a/up"))
+        self.assertEqual(len(self.requests), MAX_REDIRECTS + 1)
+        await self.fails("URL", self.redirecting("http://127.0.0.1:port/"))
+        await self.fails("0.2 s", self.redirecting(f"http://{self.silent()}"), timeout_s=0.2)
 
     @deferred
     async def test_all_addresses(self) -> None:

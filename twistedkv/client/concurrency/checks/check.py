@@ -30,7 +30,8 @@ class Check:
     Args:
         target: an ``http://`` or ``https://`` URL that answers a GET with 2xx or 3xx, a ``tcp://host:port`` that
             accepts a connection, a ``grpc://host:port/service`` or ``grpcs://…`` whose health service answers SERVING,
-            a shell command that exits with 0, or a function that returns None or a true value.
+            a shell command that exits with 0, or a function that returns None or a true value. Redirects on the same
+            host are followed.
         interval_s: the time between two checks. After a failure, the next check comes in half that time.
         timeout_s: the time after which a check counts as failed.
         failures: the number of failures in a row after which the program counts as failed. One success is enough to

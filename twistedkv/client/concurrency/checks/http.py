@@ -8,20 +8,29 @@ nothing, so an ambiguous length does no harm.
 from __future__ import annotations
 
 import re
-import socket
-from contextlib import suppress
+from collections.abc import Sequence
+from dataclasses import replace
+from string import punctuation
 from typing import Final
+from urllib.parse import quote, urljoin, urlsplit
 
+from twistedkv.client.concurrency.checks.names import Address
 from twistedkv.client.concurrency.checks.network import MAX_ANSWER_BYTES, NetworkProbe, receive, send
-from twistedkv.client.concurrency.checks.outcomes import FailedError
+from twistedkv.client.concurrency.checks.outcomes import FailedError, NoAnswerError
 from twistedkv.client.concurrency.checks.steps import Steps
 from twistedkv.client.concurrency.checks.targets import Target
+from twistedkv.client.concurrency.checks.trust import Trust
 from twistedkv.protocols.http1.bodies import BODILESS, Body, ChunkedBody, InvalidDataError, SizedBody
 
+MAX_REDIRECTS: Final = 10  # as in Consul
+
+_PORTS: Final = {"http": 80, "https": 443}
+_REDIRECTS: Final = (301, 302, 303, 307, 308)
 _DEFAULT_HEADERS: Final = {"user-agent": "twistedkv", "accept": "*/*", "accept-encoding": "identity"}
 _STATUS_LINE: Final = re.compile(rb"HTTP/1\.\d +([1-9]\d\d)(?![^ \r\n])[^\r\n]*")
 _HEAD_END: Final = re.compile(rb"\n\r?\n")
 _LENGTH: Final = re.compile(rb"\ncontent-length:[ \t]*(\d{1,18})")
+_LOCATION: Final = re.compile(rb"\nlocation:([^\r\n]*)", re.IGNORECASE)
 _CHUNKED: Final = re.compile(rb"\ntransfer-encoding:[ \t]*chunked")
 _SWITCHING_PROTOCOLS: Final = 101  # the only 1xx after which no other response follows
 
@@ -31,12 +40,14 @@ class Response:
 
     Attributes:
         status: 0 until the head of the final response is complete.
+        location: where a redirect leads, in printable ASCII; otherwise empty.
         is_done: there is nothing more to read, or enough was read.
     """
 
     def __init__(self) -> None:
         self.status = 0
         self.status_line = ""
+        self.location = ""
         self.body = b""
         self.is_done = False
         self._head = b""
@@ -89,6 +100,9 @@ class Response:
             return
         self.status = status
         self.status_line = line[0].decode(errors="replace").rstrip()
+        location = _LOCATION.search(head)
+        if location and status in _REDIRECTS:
+            self.location = quote(location[1].strip(), safe=punctuation)
         head = head.lower()
         if status < 200 or status in BODILESS:
             self._decoder = SizedBody(0)
@@ -100,27 +114,89 @@ class Response:
 
 
 class HttpProbe(NetworkProbe):
-    """Passes if a GET is answered with 2xx or 3xx, even if the body is then slow, endless or incomplete."""
+    """Passes if a GET is answered with 2xx or 3xx, even if the body is then slow, endless or incomplete.
+
+    A redirect on the same host is followed, and then the last response decides.
+    """
 
     def __init__(self, target: Target) -> None:
         super().__init__(target)
-        given = {name.lower() for name in target.headers}
-        defaults = {name.title(): value for name, value in _DEFAULT_HEADERS.items() if name not in given}
-        headers = {"Host": target.authority, **defaults, **target.headers, "Connection": "close"}
-        query = f"?{target.query}" if target.query else ""
-        lines = [f"GET {target.path or '/'}{query} HTTP/1.1", *(f"{name}: {value}" for name, value in headers.items())]
-        self._request = "\r\n".join([*lines, "", ""]).encode()
+        self._redirected_trust: Trust | None = None
 
-    def _ask(self, connection: socket.socket) -> Steps[str]:
-        yield from send(connection, self._request)
-        response = Response()
-        while not response.status:
-            response.feed((yield from receive(connection)))
-        # More is read than is shown, because a server logs an error if the connection is closed with unread data.
-        with suppress(OSError):
-            while not response.is_done:
-                response.feed((yield from receive(connection)))
-        output = self._excerpt.of(response.status_line, response.body)
+    def steps(self, addresses: Sequence[Address]) -> Steps[str]:
+        """Check once."""
+        target = self.target
+        for _ in range(MAX_REDIRECTS + 1):
+            with (yield from self._open(target, addresses)) as connection:
+                yield from send(connection, _request(target))
+                response = Response()
+                while not response.status:
+                    response.feed((yield from receive(connection)))
+                following = self._redirected(target, response.location) if response.location else None
+                # More is read than is shown, because a server logs an error if it is left with unread data.
+                try:
+                    while not response.is_done:
+                        response.feed((yield from receive(connection)))
+                except OSError as error:
+                    if following is not None and isinstance(error, NoAnswerError):
+                        raise  # no time is left for the next request
+            if following is None:
+                return self._output(response)
+            target = following
+        raise FailedError(f"more than {MAX_REDIRECTS} redirects; the server may redirect in a loop")
+
+    def _output(self, response: Response) -> str:
+        note = " (to another host, not followed)" if response.location else ""
+        output = self._excerpt.of(response.status_line + note, response.body)
         if not 200 <= response.status < 400:
             raise FailedError(output)
         return output
+
+    def _redirected(self, asked: Target, location: str) -> Target | None:
+        """The next request, or None if it would be for another host. No error repeats the location."""
+        first, origin = self.target, f"{'https' if asked.trust else 'http'}://{asked.authority}"
+        try:
+            url = urlsplit(urljoin(f"{origin}{asked.path}?{asked.query}", location))
+            name = (url.hostname or "").removesuffix(".")
+            if url.scheme not in _PORTS or name not in (first.host.removesuffix("."), first.server_name.lower()):
+                return None
+            port, is_tls = url.port or _PORTS[url.scheme], url.scheme == "https"
+            before = urlsplit(origin)
+            if (url.scheme, name, port) == (
+                before.scheme,
+                asked.server_name.lower(),
+                before.port or _PORTS[before.scheme],
+            ):
+                port = asked.port  # the header Host may name another port than the one that is checked
+        except ValueError:
+            raise FailedError("the response redirects to an invalid URL") from None
+        # The headers may hold secrets. Another port may be another server, except in a change to TLS.
+        keeps_headers = port == asked.port if is_tls == bool(asked.trust) else is_tls
+        return replace(
+            asked,
+            port=port,
+            authority=url.netloc.rpartition("@")[2],
+            server_name=name,
+            path=url.path,
+            query=url.query,
+            headers=asked.headers if keeps_headers else {},
+            trust=self._trust() if is_tls else None,
+        )
+
+    def _trust(self) -> Trust:
+        """It is made only for a redirect to TLS, because loading the CAs is slow."""
+        if self._redirected_trust is None:
+            try:
+                self._redirected_trust = self.target.trust or Trust(self.target.verify, "http/1.1")
+            except ValueError as error:
+                raise FailedError(str(error)) from None
+        return self._redirected_trust
+
+
+def _request(target: Target) -> bytes:
+    given = {name.lower() for name in target.headers}
+    defaults = {name.title(): value for name, value in _DEFAULT_HEADERS.items() if name not in given}
+    headers = {"Host": target.authority, **defaults, **target.headers, "Connection": "close"}
+    query = f"?{target.query}" if target.query else ""
+    lines = [f"GET {target.path or '/'}{query} HTTP/1.1", *(f"{name}: {value}" for name, value in headers.items())]
+    return "\r\n".join([*lines, "", ""]).encode()

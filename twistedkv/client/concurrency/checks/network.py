@@ -34,27 +34,32 @@ class NetworkProbe:
 
     def steps(self, addresses: Sequence[Address]) -> Steps[str]:
         """Check once."""
-        connection = yield from self._connect_to_any(addresses)
+        with (yield from self._open(self.target, addresses)) as connection:
+            return (yield from self._ask(connection))
+
+    def _open(self, target: Target, addresses: Sequence[Address]) -> Steps[socket.socket]:
+        connection = yield from self._connect_to_any(addresses, target.port)
         try:
-            if self.target.trust is not None:
-                connection = self.target.trust.context().wrap_socket(
-                    connection, server_hostname=self.target.server_name, do_handshake_on_connect=False
+            if target.trust is not None:
+                connection = target.trust.context().wrap_socket(
+                    connection, server_hostname=target.server_name, do_handshake_on_connect=False
                 )
                 yield from _shake_hands(connection)
-            return (yield from self._ask(connection))
-        finally:
+        except BaseException:
             connection.close()
+            raise
+        return connection
 
     def _ask(self, connection: socket.socket) -> Steps[str]:
         yield from ()
         return "connected"
 
-    def _connect_to_any(self, addresses: Sequence[Address]) -> Steps[socket.socket]:
+    def _connect_to_any(self, addresses: Sequence[Address], port: int) -> Steps[socket.socket]:
         """The next check begins with the address that has worked, or after the one that has used up the time."""
         errors = []
         for _ in addresses:
             try:
-                return (yield from _connect(addresses[self._first % len(addresses)], self.target.port))
+                return (yield from _connect(addresses[self._first % len(addresses)], port))
             except OSError as error:
                 self._first += 1
                 if isinstance(error, NoAnswerError):

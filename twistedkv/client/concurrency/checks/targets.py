@@ -47,6 +47,7 @@ class Target:
         server_name: that TLS asks for, and that the certificate must have: the host of ``authority``.
         headers: without ``Host``.
         trust: None without TLS.
+        verify: see :class:`Check`. It also applies after a redirect to ``https://``.
     """
 
     kind: str
@@ -58,6 +59,7 @@ class Target:
     query: str = field(repr=False)
     headers: Mapping[str, str] = field(repr=False)
     trust: Trust | None
+    verify: bool | str | os.PathLike[str]
 
     def secrets(self) -> Iterator[str]:
         """The query, long parts of the path and the values of the headers, and the parts that a server may repeat."""
@@ -112,7 +114,7 @@ def parse_target(text: str, headers: Mapping[str, str], verify: bool | str | os.
         else:
             others[name] = value.strip()
     trust = Trust(verify, scheme.tls_protocol) if scheme.tls_protocol else None
-    return Target(scheme.kind, host, port, authority, server_name, url.path, url.query, others, trust)
+    return Target(scheme.kind, host, port, authority, server_name, url.path, url.query, others, trust, verify)
 
 
 def _check_headers(headers: Mapping[str, str], kind: str) -> None:
