@@ -9,10 +9,15 @@ SECRET_NAMES: Final = (
     *("stripe_key", "STRIPE_KEY", "stripeKey", "stripe/key", "stripe_test_key", "stripe_keys/1", "tls/key"),
     *("mailgun-key", "/app/openai_key/prod", "maps_key_live", "twilio_key_2", "sort_key/vendor_key"),
     *("resort_key", "db/connectionString"),
+    *("secrets/token_ttl", "passwords/rate_limit", "password_ttl/admin", "password_reset_token", "password_discount"),
+    *("secret_key_age", "password_max", "password_policy/admin_password", "token_limit_secret"),
 )
 PLAIN_NAMES: Final = (
     *("", "key", "a/key", "sort_key", "table/primary_key", "partitionKey", "user_cache_key", "public_key", "my-key"),
     *("keyboard", "ui/show_keyboard", "monkey", "max_keys", "redis_key_prefix", "bypass", "tokenizer"),
+    *("password_min_length", "app/MIN_PASSWORD_LENGTH", "passwordMinLength", "auth/password/min-length", "token_ttl"),
+    *("password_policy/max_age", "access_token_expiry_seconds", "secret_rotation_days", "api_key_length", "max_tokens"),
+    *("password_reset_token_lifetime", "password_require_digits", "password_login_enabled"),
 )
 
 _PEM: Final = "-----BEGIN {}-----\nAAAA\n"
@@ -50,6 +55,7 @@ PLAIN_VALUES: Final = (
     '{"url":"http://a:80","mail":"alice@example.com"}',
     '{"password": "", "token": null, "use_secret": true, "password_length": 12}',
     "sort_key: name\nkey: value\nbypass: yes\nproxy_pass: a",
+    "password_min_length=12\ntoken_ttl: 1h",
     "Please change your password.",
     _PEM.format("PUBLIC KEY"),
 )

@@ -20,6 +20,12 @@ _TERMS: Final = (
 )
 _EXAMPLES: Final = "a|my|the|some|other|another|new|old|first|last|next|start|end|test|example|sample|foo"
 _STAGES: Final = r"live|test|prod|production|staging|dev|old|new|v?\d+"
+# A name that ends with one of these is a setting about secrets, as in "password_min_length".
+_PROPERTIES: Final = (
+    "length|len|size|count|limit|ttl|lifetime|timeout|interval|expiry|expiration|expires[-_. ]in|(min|max)[-_. ]age|"
+    "days|hours|minutes|seconds|ms|attempts|retries|rounds|iterations|cost|algorithm|policy|complexity|"
+    "chars|characters|digits?|symbols?|uppercase|lowercase|enabled|disabled|required"
+)
 
 _WORD_START: Final = re.compile(r"(?<=[a-z])(?=[A-Z])")
 _SECRET_NAME: Final = re.compile(
@@ -27,6 +33,11 @@ _SECRET_NAME: Final = re.compile(
     rf"|(^|[^a-z])(pass|pwd|dsn|tokens?|connection[-_. ]?strings?|({_KINDS})[-_. /]?keys?)([^a-z]|$)"
 )
 _NAMED_KEY: Final = re.compile(rf"[a-z0-9][-_. ]key([-_. ]({_STAGES}))?(/|$)")
+# Only a word in the singular may be a folder: "passwords/" holds secrets, and "password/" may hold settings.
+_SETTING: Final = re.compile(
+    rf"((passw(or)?d|passphrase|secret|credential|token|key)s?[-_. ]|(password|token)/)"
+    rf"([a-z]+[-_. /]){{0,3}}({_PROPERTIES})$|(min|max)[-_. ]tokens$"
+)
 _HARMLESS_KEY: Final = re.compile(rf"((^|[^a-z])({_TERMS})|(^|/)({_EXAMPLES}))[-_. ]key")
 
 _IS_SET: Final = r"""(?=\\?["']?[ \t]*[=:][ \t]*\\?["']?(?!(true|false|null)\b)[^\s"'\\,;&{\[])"""
@@ -62,7 +73,7 @@ def looks_secret(key: bytes, value: bytes) -> bool:
 
 
 def _name_looks_secret(name: str) -> bool:
-    words = _WORD_START.sub("_", name).lower()
-    if _SECRET_NAME.search(name.lower()) or _SECRET_NAME.search(words):
+    words, is_setting = _SETTING.subn("/", _WORD_START.sub("_", name).lower())
+    if _SECRET_NAME.search(words) or (not is_setting and _SECRET_NAME.search(name.lower())):
         return True
     return bool(_NAMED_KEY.search(_HARMLESS_KEY.sub("/", words)))

@@ -12,12 +12,20 @@ const TERMS =
   "idempotency|object|map|lock|leader|election|label|topology|hot|shortcut|public|pub|publishable|per|by";
 const EXAMPLES = "a|my|the|some|other|another|new|old|first|last|next|start|end|test|example|sample|foo";
 const STAGES = "live|test|prod|production|staging|dev|old|new|v?\\d+";
+const PROPERTIES =
+  "length|len|size|count|limit|ttl|lifetime|timeout|interval|expiry|expiration|expires[-_. ]in|(min|max)[-_. ]age|" +
+  "days|hours|minutes|seconds|ms|attempts|retries|rounds|iterations|cost|algorithm|policy|complexity|" +
+  "chars|characters|digits?|symbols?|uppercase|lowercase|enabled|disabled|required";
 
 const SECRET_NAME = new RegExp(
   "passw(or)?d|passphrase|secret|credential|(api|access|private|signing|encryption)[-_. ]?key|\\.key$" +
     `|(^|[^a-z])(pass|pwd|dsn|tokens?|connection[-_. ]?strings?|(${KINDS})[-_. /]?keys?)([^a-z]|$)`,
 );
 const NAMED_KEY = new RegExp(`[a-z0-9][-_. ]key([-_. ](${STAGES}))?(/|$)`);
+const SETTING = new RegExp(
+  "((passw(or)?d|passphrase|secret|credential|token|key)s?[-_. ]|(password|token)/)" +
+    `([a-z]+[-_. /]){0,3}(${PROPERTIES})$|(min|max)[-_. ]tokens$`,
+);
 const HARMLESS_KEY = new RegExp(`((^|[^a-z])(${TERMS})|(^|/)(${EXAMPLES}))[-_. ]key`, "g");
 
 // These see bytes, and \s would match the byte A0 of a letter in UTF-8.
@@ -37,8 +45,9 @@ const SECRET_VALUES = [
 /** Whether the name of a key suggests that its value is a secret. @param {string} name base64 */
 export function looksSecret(name) {
   const text = atob(name);
-  const words = text.replace(/([a-z])([A-Z])/g, "$1_$2").toLowerCase();
-  if (SECRET_NAME.test(text.toLowerCase()) || SECRET_NAME.test(words)) return true;
+  const allWords = text.replace(/([a-z])([A-Z])/g, "$1_$2").toLowerCase();
+  const words = allWords.replace(SETTING, "/");
+  if (SECRET_NAME.test(words) || (words === allWords && SECRET_NAME.test(text.toLowerCase()))) return true;
   return NAMED_KEY.test(words.replace(HARMLESS_KEY, "/"));
 }
 
