@@ -75,7 +75,7 @@ class OverviewTests(SharedServerCase):
         self.put_all({f"services/{MARKUP}": MARKUP, "services/db/password": "hunter2"})
         rows = page.get_by_role("region", name="web").locator("tbody tr")
         expect(rows).to_contain_text([MARKUP, second.address])
-        expect(rows.last.get_by_role("cell").last).to_have_text(re.compile(r"\d s"))
+        expect(rows.last.locator(".number")).to_have_text(re.compile(r"\d s"))
         expect(page.locator(".malformed")).to_contain_text(f"services/{MARKUP}")
         self.call(pb.LeaseRevokeRequest(ID=7))
         expect(rows).to_have_count(1)
@@ -85,19 +85,53 @@ class OverviewTests(SharedServerCase):
         expect(page.locator("main img")).to_have_count(0)
 
     def test_sick_instances(self) -> None:
-        """Failing and disabled instances come first, with the reason as text, and follow changes of their status."""
+        """Failing and disabled instances come first, with the reason folded, and follow changes of their status."""
         page = self.open_page(f"{self.address}#/services")
         well, sick = Instance("web", "10.0.0.5:80", meta={"zone": MARKUP}), Instance("web", "10.0.0.6:80")
         failed = CheckResult("http", False, MARKUP, datetime.now(UTC) - timedelta(minutes=5))
         self.put(well.key.decode(), well.encoded().decode())
         self.put(report_key(sick).decode(), Report(sick, (failed,)).encoded().decode())
         web = page.get_by_role("region", name="web")
-        expect(web.locator("tbody tr")).to_contain_text([sick.address, f"http: {MARKUP}", f"zone={MARKUP}"])
-        expect(web.locator(".trouble")).to_contain_text("for 5 min")
+        expect(web.locator("tbody tr")).to_contain_text([sick.address, f"zone={MARKUP}"])
+        expect(web.locator(".failing")).to_contain_text("5 min")
+        expect(web).not_to_contain_text("http:")
+        web.locator(".failing").get_by_role("button", name="Details").click()
+        expect(web.locator(".details")).to_contain_text(f"http: {MARKUP}")
         self.put(maintenance_key(well).decode(), "new disk")
         expect(web.locator(".counts .badge")).to_have_text(["1 failing", "1 in maintenance"])
-        expect(web.locator(".trouble").last).to_contain_text("new disk")
+        web.locator(".maintenance").get_by_role("button", name="Details").click()
+        expect(web.locator(".details").last).to_contain_text("new disk")
         expect(page.locator("main img")).to_have_count(0)
+
+    def test_laptop(self) -> None:
+        """Seven instances fit on a laptop, even if each is a failing service of its own with long texts."""
+        failed = CheckResult("http", False, "a line of output\n" * 30)
+        for number in range(7):
+            instance = Instance(f"my_shop{number}", "10.0.0.5:8080", ["middlewares=login,compress" * 5, "v2"])
+            self.put(report_key(instance).decode(), Report(instance, (failed,)).encoded().decode())
+        page = self.open_page(f"{self.address}#/services", size=(1366, 650))  # without the browser's own bars
+        expect(page.locator(".service tbody tr")).to_have_count(7)
+        expect(page.locator(".service").last).to_be_in_viewport(ratio=1)
+
+    def test_maintenance(self) -> None:
+        """The button disables and enables an instance. A service is down without a passing one, whatever the filter."""
+        first, second = Instance("web", "10.0.0.5:80"), Instance("web", "10.0.0.6:80")
+        self.put_all({first.key.decode(): first.address, second.key.decode(): second.address})
+        page = self.open_page(f"{self.address}#/services")
+        down = page.get_by_role("heading", name="web down")
+        for instance in (first, second):
+            expect(down).to_have_count(0)
+            page.get_by_role("row", name=instance.address).get_by_role("button", name="Maintenance").click()
+            self.confirm("Disable", reason="new disk")
+            expect(page.get_by_role("row", name=instance.address)).to_contain_text("End maintenance")
+            self.assertEqual(json.loads(self.value_of(maintenance_key(instance).decode()))["Reason"], "new disk")
+        expect(down).to_be_visible()
+        page.get_by_role("row", name=first.address).get_by_role("button", name="End maintenance").click()
+        self.confirm("Enable")
+        expect(down).to_have_count(0)
+        page.get_by_role("searchbox").fill(second.address)
+        expect(page.locator(".instance")).to_have_count(1)
+        expect(down).to_have_count(0)
 
     def test_long_running(self) -> None:
         """Hours of thinned samples are one line. Standbys, replicas, encryption and renewal are shown."""
@@ -145,6 +179,7 @@ class OwnServerTests(BrowserCase):
         page.get_by_role("link", name="Services", exact=True).click()
         expect(page.locator(".service h2")).to_contain_text(["web"])
         expect(page.locator(".lately li")).to_have_count(1)
+        expect(page.get_by_role("button", name="Maintenance")).to_have_count(0)
         entries = self.audited(log)[before:]
         self.assertEqual([each for each in entries if each["result"] != "OK"], [])
 

@@ -12,6 +12,7 @@ from twistedkv.console.actions.latest import SHOWN, read_latest
 from twistedkv.console.actions.table import Action
 from twistedkv.console.past import lookback
 from twistedkv.console.sessions import Session
+from twistedkv.errors import RPCError
 from twistedkv.pb import rpc_pb2 as pb
 
 
@@ -86,3 +87,21 @@ class LatestTests(MemoryClusterCase):
         self.assertEqual(states(), ["a:1 passing", "a:2 failing", "b:1 passing", "c:1 passing"])
         self.patch(services, "MAX_KEYS", 2)
         self.assertEqual(states(), ["a:1 passing", "a:2 failing", "b:1 passing"])
+
+    def test_maintenance(self) -> None:
+        """An instance is disabled with a reason, and enabled. An unknown one and a long reason change nothing."""
+        self.put("services/web/1", "a:1")
+        chosen = {"service": "web", "address": "a:1"}
+
+        def states() -> list[tuple[str, str]]:
+            return [(each["state"], each["output"]) for each in self.ask(services.read_services)["instances"]]
+
+        for reason in ("new disk", ""):
+            self.ask(services.disable_instance, **chosen, reason=reason)
+            self.assertEqual(states(), [("maintenance", "new disk")])
+        self.ask(services.enable_instance, **chosen)
+        for wrong in ({"address": "a:2"}, {"service": ""}, {"reason": "a" * 2000}):
+            refused = self.begin(services.disable_instance(self.session, chosen | wrong))
+            self.cluster.advance(1)
+            self.failureResultOf(refused, RPCError)
+        self.assertEqual(states(), [("passing", "")])

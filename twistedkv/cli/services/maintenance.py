@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from datetime import UTC, datetime
 from typing import Final, NoReturn
 
 import click
@@ -20,22 +19,20 @@ from twistedkv.cli.session import connected
 from twistedkv.cli.terminal import printable
 from twistedkv.client.kv.instances import Instance
 from twistedkv.client.kv.statuses import (
+    MAX_REASON_LENGTH,
     STATUSES,
     Entry,
-    Maintenance,
     Report,
     State,
     Status,
-    maintenance_key,
+    begin_maintenance,
+    end_maintenance,
     read_entries,
     report_key,
     statuses_of,
 )
 from twistedkv.client.transport.channel import Channel
-from twistedkv.pb.methods import DELETE_RANGE, PUT
-from twistedkv.pb.rpc_pb2 import DeleteRangeRequest, PutRequest
 
-MAX_REASON_LENGTH: Final = 1000
 REACTION_S: Final = 5.0  # how long the programs that have registered the instances get to act
 
 _POLL_S: Final = 0.1
@@ -63,11 +60,7 @@ async def disable(channel: Channel, name: str, addresses: Sequence[str], reason:
         raise CommandError(f"a reason can have {MAX_REASON_LENGTH} characters", ExitStatus.BAD_ARGUMENTS)
     chosen = await _chosen(channel, name, addresses)
     for status in chosen:
-        before = status.maintenance or Maintenance(name, status.instance.address, since=datetime.now(UTC))
-        maintenance = Maintenance(
-            name, before.address, printable(reason.encode(errors="replace")) or before.reason, before.since
-        )
-        await channel.unary(PUT, PutRequest(key=maintenance_key(status.instance), value=maintenance.encoded()))
+        await begin_maintenance(channel, status, printable(reason.encode(errors="replace")))
     entries = await _after_reaction(channel, name, chosen, _has_yet_to_leave)
     _show(chosen, entries)
     for status in chosen:
@@ -86,7 +79,7 @@ async def enable(channel: Channel, name: str, addresses: Sequence[str]) -> None:
     """End the maintenance of instances. They get requests again if their checks pass."""
     chosen = await _chosen(channel, name, addresses)
     for status in chosen:
-        await channel.unary(DELETE_RANGE, DeleteRangeRequest(key=maintenance_key(status.instance)))
+        await end_maintenance(channel, status.instance)
     _show(chosen, await _after_reaction(channel, name, chosen, _has_yet_to_return))
 
 

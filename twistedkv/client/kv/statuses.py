@@ -12,8 +12,8 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
-from dataclasses import dataclass, field
-from datetime import datetime
+from dataclasses import dataclass, field, replace
+from datetime import UTC, datetime
 from enum import StrEnum
 from typing import Any, Final
 
@@ -31,8 +31,11 @@ from twistedkv.client.kv.instances import (
 from twistedkv.client.kv.rangereader import RangeReader
 from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import PermissionDeniedError
+from twistedkv.pb.methods import DELETE_RANGE, PUT
+from twistedkv.pb.rpc_pb2 import DeleteRangeRequest, PutRequest
 
 STATUSES: Final = b"service-status/"
+MAX_REASON_LENGTH: Final = 1000  # characters, for a maintenance
 
 _MAINTENANCE: Final = "maintenance"
 
@@ -276,6 +279,19 @@ async def read_statuses(channel: Channel, service: str = "", tag: str = "") -> l
     """All instances of a service, or of all services, that have a tag if one is given. See :func:`read_entries`."""
     found = statuses_of(await read_entries(channel, service))
     return [each for each in found if not tag or tag in each.instance.tags]
+
+
+async def begin_maintenance(channel: Channel, status: Status, reason: str) -> None:
+    """Disable an instance. If it is disabled already, it keeps its time, and without a new reason the old one."""
+    instance = status.instance
+    before = status.maintenance or Maintenance(instance.service, instance.address, since=datetime.now(UTC))
+    maintenance = replace(before, reason=reason or before.reason)
+    await channel.unary(PUT, PutRequest(key=maintenance_key(instance), value=maintenance.encoded()))
+
+
+async def end_maintenance(channel: Channel, instance: Instance) -> None:
+    """Enable an instance, if it is disabled."""
+    await channel.unary(DELETE_RANGE, DeleteRangeRequest(key=maintenance_key(instance)))
 
 
 async def _pairs_of(reader: RangeReader) -> list[tuple[bytes, bytes]]:

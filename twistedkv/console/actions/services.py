@@ -8,17 +8,28 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, Final
 
-from twistedkv.client.kv.instances import SERVICES, Instance, counted_keys
+from twistedkv.client.kv.instances import SERVICES, Instance, counted_keys, is_service_name
 from twistedkv.client.kv.rangereader import RangeReader
-from twistedkv.client.kv.statuses import STATUSES, Status, entries_in, maintenance_key, report_key, statuses_of
+from twistedkv.client.kv.statuses import (
+    MAX_REASON_LENGTH,
+    STATUSES,
+    Status,
+    begin_maintenance,
+    end_maintenance,
+    entries_in,
+    maintenance_key,
+    read_statuses,
+    report_key,
+    statuses_of,
+)
 from twistedkv.client.kv.times import known_times
 from twistedkv.client.transport.channel import Channel
 from twistedkv.console.actions.latest import Answer, glance_for, last_of
-from twistedkv.console.encoding import base64_of, number_of
+from twistedkv.console.encoding import base64_of, number_of, parameter_of
 from twistedkv.console.past.lookback import SEARCH, Effort, KeyRange, Lookback, Topic, within
 from twistedkv.console.permissions import readable_ranges, split_into_prefixes
 from twistedkv.console.sessions import Session
-from twistedkv.errors import PermissionDeniedError
+from twistedkv.errors import Code, PermissionDeniedError, RPCError
 from twistedkv.pb.kv_pb2 import Event, KeyValue
 
 MAX_KEYS: Final = 2000  # that are read below each of the two prefixes
@@ -93,6 +104,29 @@ async def read_services(session: Session, parameters: Mapping[str, Any]) -> obje
         instances.append(described | _describe_status(status))
     is_cut = listed.is_cut or reported.is_cut
     return {"instances": instances, "malformed": malformed, "more": is_cut, "mayRead": bool(ranges)}
+
+
+async def disable_instance(session: Session, parameters: Mapping[str, Any]) -> None:
+    """Begin the maintenance of the instance of a ``service`` at an ``address``, with an optional ``reason``."""
+    session.check_may_change()
+    reason = parameter_of(parameters, "reason", str, "")
+    if len(reason) > MAX_REASON_LENGTH:
+        raise RPCError(Code.INVALID_ARGUMENT, f"a reason can have {MAX_REASON_LENGTH} characters")
+    await begin_maintenance(session.channel, await _chosen(session, parameters), reason)
+
+
+async def enable_instance(session: Session, parameters: Mapping[str, Any]) -> None:
+    """End the maintenance of the instance of a ``service`` at an ``address``."""
+    session.check_may_change()
+    await end_maintenance(session.channel, (await _chosen(session, parameters)).instance)
+
+
+async def _chosen(session: Session, parameters: Mapping[str, Any]) -> Status:
+    service, address = (parameter_of(parameters, name, str) for name in ("service", "address"))
+    for status in await read_statuses(session.channel, service) if is_service_name(service) else ():
+        if status.instance.address == address:
+            return status
+    raise RPCError(Code.NOT_FOUND, "this instance is not registered any more")
 
 
 async def read_service_changes(session: Session, parameters: Mapping[str, Any]) -> object:

@@ -53,6 +53,8 @@ ACTIONS: Final[Mapping[str, Action]] = {
     "authors": history.read_authors,
     "check-cluster": cluster.check_cluster,
     "compare-members": cluster.compare_members,
+    "disable-instance": services.disable_instance,
+    "enable-instance": services.enable_instance,
     "has-v2-keys": v2.has_v2_keys,
     "health": cluster.read_health,
     "holding": coordination.find_start,

@@ -12,6 +12,8 @@ declare namespace server {
     "check-cluster": [Empty, Finding[]];
     "compare-members": [Empty, Finding[]];
     "rehearse-restore": [Empty, Finding[]];
+    "disable-instance": [{ service: string; address: string; reason: string }, null];
+    "enable-instance": [{ service: string; address: string }, null];
     "has-v2-keys": [Empty, boolean];
     health: [Empty, { health: Health; members: string[] }];
     holding: [{ name: string; revision: string }, Start];

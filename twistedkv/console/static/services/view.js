@@ -1,10 +1,12 @@
 // The services below services/, with their instances and how they are doing, and what came and went lately.
 import { useRef, useState } from "preact/hooks";
 import { useFeedProblem } from "../changes/feed.js";
+import { useKeyRights } from "../keys/rights.js";
 import { useEarlier } from "../overview/earlier.js";
 import { joined, useLive, when } from "../overview/live.js";
 import { ask } from "../server/api.js";
-import { addressOf, keyLabel } from "../shared/bytes.js";
+import { addressOf, fromText, keyLabel } from "../shared/bytes.js";
+import { confirm } from "../shared/dialogs.js";
 import { html, withValue } from "../shared/html.js";
 import { emptyState, icon } from "../shared/icons.js";
 import { clockLabel, countLabel, durationLabel } from "../shared/labels.js";
@@ -13,6 +15,8 @@ import { Secret } from "../shared/secrets.js";
 import { useShortcut } from "../shared/shortcuts.js";
 import { loadStyles } from "../shared/styles.js";
 
+/** @import { KeyRights } from "../keys/rights.js" */
+
 loadStyles("services/style.css");
 
 const LISTED = { prefixes: ["services/"] };
@@ -20,6 +24,7 @@ const REPORTED = { prefixes: ["services/", "service-status/"] };
 const SERVICES_SHOWN = 20;
 const ROWS_SHOWN = 20;
 const CHANGES = 20;
+const COLUMNS = ["Address", "State", "Tags and details", "Since", "Maintenance"];
 const BADGES = { came: "good", changed: "", went: "danger" };
 const STATES = { failing: "danger", maintenance: "warning", leaving: "", passing: "good" }; // the most urgent first
 
@@ -54,31 +59,66 @@ function labelsOf({ tags, meta, weight }) {
     ${notes.length > 0 && html`<span class="meta muted">${notes.join(", ")}</span>`}`;
 }
 
-/** Why an instance gets no requests, and since when. @param {server.InstanceStatus} instance */
-function troubleOf({ service, address, state, stateTime, output, isRegistered }) {
-  return html`<tr class="trouble"><td colspan="3">
-    <span class="badge ${STATES[state]}">${state}</span>
-    ${stateTime > 0 && html` <span title="since ${clockLabel(stateTime)}">for ${ageLabel(stateTime)}</span>`}
-    ${!isRegistered && ", and not registered"}
+/** All that does not fit into the row of an instance. @param {server.InstanceStatus} instance */
+function detailsOf(instance) {
+  const { output, isRegistered } = instance;
+  return html`<tr class="details"><td colspan="5">
+    ${labelsOf(instance)}
+    ${!isRegistered && html`<p>This instance is not registered; only its maintenance is left.</p>`}
     ${output && html`<pre class="value" tabindex="0">${output}</pre>`}
-    ${
-      state === "maintenance" &&
-      html`<p class="muted">To end it: <code>tkv service enable ${service} ${address}</code></p>`
-    }
   </td></tr>`;
 }
 
-/** @param {{instance: server.InstanceStatus}} properties */
-function Rows({ instance }) {
-  const { state, time, revision } = instance;
-  return html`<tr class=${state}>
-      <td>${addressLink(instance)}</td>
-      <td>${labelsOf(instance)}</td>
+/** Ask before an instance is disabled or enabled. @param {server.InstanceStatus} instance @param {boolean} isLast */
+function changeMaintenance({ service, address, state }, isLast) {
+  if (state === "maintenance") {
+    return confirm({
+      title: `End the maintenance of ${service} ${address}?`,
+      content: html`<p>The instance gets requests again if it is registered and its checks pass.</p>`,
+      action: "Enable",
+      act: () => ask("enable-instance", { service, address }),
+    });
+  }
+  return confirm({
+    title: `Take ${service} ${address} out for maintenance?`,
+    content: html`<p>The instance gets no requests until it is enabled, even if it restarts. Its program and its checks
+        go on.</p>
+      ${isLast && html`<p class="error">This is the last passing instance, so ${service} will be down.</p>`}
+      <label>Reason<input name="reason" placeholder="optional" autofocus /></label>`,
+    action: "Disable",
+    act: ({ reason }) => ask("disable-instance", { service, address, reason }),
+  });
+}
+
+/** @param {{instance: server.InstanceStatus, passing: number, rights: KeyRights}} properties */
+function Row({ instance, passing, rights }) {
+  const [isOpen, setOpen] = useState(false);
+  const { service, address, state, stateTime, revision, output, tags, meta, weight, isRegistered } = instance;
+  const hasDetails = Boolean(output) || !isRegistered || tags.length + Object.keys(meta).length > 0 || weight !== 1;
+  const time = (state !== "passing" && stateTime) || instance.time;
+  const mayChange = rights.mayChange(fromText(`service-status/${service}/${address}/maintenance`));
+  return html`<tr class="instance ${state}">
+      <td class="place">${addressLink(instance)}</td>
+      <td class="state"><span class="badge ${STATES[state]}">${state}</span></td>
+      <td class="labels">
+        ${
+          hasDetails &&
+          html`<button class="quiet" aria-expanded=${isOpen} aria-label="Details" title="Details"
+            onClick=${() => setOpen(!isOpen)}>${icon("next")}</button>`
+        }
+        ${output && html`<span class="folded">${state === "maintenance" ? "reason" : "check output"}</span> `}
+        ${labelsOf(instance)}
+      </td>
       <td class="number muted" title=${time ? `since ${clockLabel(time)}` : undefined}>
         ${time ? ageLabel(time) : `revision ${revision}`}
       </td>
+      <td class="change">${
+        mayChange &&
+        html`<button onClick=${() => changeMaintenance(instance, state === "passing" && passing === 1)}
+          >${state === "maintenance" ? "End maintenance" : "Maintenance"}</button>`
+      }</td>
     </tr>
-    ${state !== "passing" && troubleOf(instance)}`;
+    ${isOpen && hasDetails && detailsOf(instance)}`;
 }
 
 /** How many instances are in each state. @param {server.InstanceStatus[]} instances */
@@ -90,18 +130,28 @@ function countsOf(instances) {
   });
 }
 
-/** @param {{name: string, instances: server.InstanceStatus[]}} properties */
-function Service({ name, instances }) {
+/**
+ * @param {{name: string, instances: server.InstanceStatus[], passing: number, rights: KeyRights}} properties
+ * `passing`: the number of passing instances before the user's filter
+ */
+function Service({ name, instances, passing, rights }) {
   const [shown, pages] = usePages(instances, ROWS_SHOWN, `instances of ${name}`);
-  return html`<section class="card service" aria-label=${name}>
-    <h2>${icon("services")}${name} <span class="counts">${countsOf(instances)}</span></h2>
-    <table>
-      <thead>
-        <tr><th scope="col">Address</th><th scope="col">Tags</th><th scope="col" class="number">Age</th></tr>
-      </thead>
-      <tbody>${shown.map((each) => html`<${Rows} key=${each.name} instance=${each} />`)}</tbody>
-    </table>
-    ${pages}
+  return html`<section class="card service ${passing ? "" : "down"}" aria-label=${name}>
+    <div class="name">
+      <h2 class="title">${icon(passing ? "services" : "warning")}${name}${" "}
+        ${!passing && html`<span class="badge verdict">down</span>`}</h2>
+      ${instances.length > 1 && html`<span class="counts">${countsOf(instances)}</span>`}
+    </div>
+    <div class="instances">
+      <table>
+        <thead class="visually-hidden"><tr>${COLUMNS.map((each) => html`<th scope="col">${each}</th>`)}</tr></thead>
+        <tbody>${shown.map(
+          (each) => html`<${Row} key="${each.service} ${each.address}" instance=${each} passing=${passing}
+            rights=${rights} />`,
+        )}</tbody>
+      </table>
+      ${pages}
+    </div>
   </section>`;
 }
 
@@ -150,6 +200,7 @@ export function View() {
   const [latest, latestError] = useLive(readChanges, LISTED);
   const lately = useEarlier("earlier-service-changes", latest, CHANGES);
   const problem = useFeedProblem() || latestError;
+  const rights = useKeyRights();
   const [filter, setFilter] = useState("");
   const search = useRef(/** @type {HTMLInputElement | null} */ (null));
   useShortcut("/", "Search services", () => search.current?.select());
@@ -159,7 +210,13 @@ export function View() {
   const matches = (each) =>
     [each.service, each.address, each.state, ...each.tags].join(" ").toLowerCase().includes(text);
   const found = instances.filter(matches).sort((a, b) => urgencyOf(a) - urgencyOf(b));
+  /** @type {Map<string, number>} */
+  const passing = new Map();
+  for (const { service, state } of instances) {
+    if (state === "passing") passing.set(service, (passing.get(service) ?? 0) + 1);
+  }
   const names = [...new Set(found.map((each) => each.service))];
+  names.sort((a, b) => Number(passing.has(a)) - Number(passing.has(b))); // those that are down come first
   const [shown, pages] = usePages(names, SERVICES_SHOWN, "services");
   if (answer && !answer.mayRead) return html`<div class="services">${emptyState("lock", REFUSED)}</div>`;
   const changes = lately.changes.filter(matches);
@@ -181,7 +238,8 @@ export function View() {
         ${hasAny && !found.length && html`<p class="empty">Nothing matches.</p>`}
         ${shown.map(
           (name) =>
-            html`<${Service} key=${name} name=${name} instances=${found.filter((each) => each.service === name)} />`,
+            html`<${Service} key=${name} name=${name} instances=${found.filter((each) => each.service === name)}
+              passing=${passing.get(name) ?? 0} rights=${rights} />`,
         )}
         ${pages}
         ${malformed.length > 0 && html`<${Malformed} keys=${malformed} />`}
