@@ -30,6 +30,7 @@ function quorumEffect({ voters, up }, more, moreUp) {
 /** @param {server.Cluster} cluster */
 export async function addMember({ votes }) {
   let settings = {};
+  let invite = "";
   const done = await confirm({
     title: "Add a member",
     content: html`
@@ -47,6 +48,8 @@ export async function addMember({ votes }) {
     act: async (fields, report, signal) => {
       report(WAITING);
       const peerURLs = fields.url.split(",").map((url) => url.trim());
+      const name = /^[\w.-]+$/.test(fields.name) ? fields.name : "NAME";
+      invite = `tkv member settings ${name}${fields.isReplica === "yes" ? " --replica" : ""}`;
       settings = await ask(
         "add-member",
         { name: fields.name, peerURLs, isLearner: fields.isLearner === "yes", isReplica: fields.isReplica === "yes" },
@@ -59,7 +62,8 @@ export async function addMember({ votes }) {
   await inform(
     "Start the new member",
     html`<p>Start the member with these environment variables and an empty data directory. If the cluster uses TLS,
-      the member also needs certificates from the same CA as the other members.</p>
+      the member also needs certificates from the same CA as the other members. If the cluster has its own
+      CA, <code>${invite}</code> prints a command that gets them and starts the member.</p>
       <pre class="value settings" tabindex="0">${lines.join("\n")}</pre>`,
   );
 }
