@@ -21,6 +21,7 @@ from twistedkv.protocols.sockets.writebatch import WriteBatch
 from twistedkv.state.cluster.members import MemberInfo
 
 STREAM = "Accept: text/event-stream"
+STREAM_TYPE = "text/event-stream; charset=utf-8"
 
 
 class Response(NamedTuple):
@@ -114,7 +115,7 @@ def parse_events(text: bytes) -> list[Event]:
     """The blocks of a stream, without comments."""
     *blocks, rest = text.decode().split("\n\n")
     assert not rest, rest
-    found = [dict(line.split(": ", 1) for line in block.split("\n")) for block in blocks if block != ":"]
+    found = [dict(line.split(": ", 1) for line in block.splitlines()) for block in blocks if block != ":"]
     return [Event(each.get("id", ""), each.get("event", ""), json.loads(each.get("data", "null"))) for each in found]
 
 

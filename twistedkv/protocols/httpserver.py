@@ -37,7 +37,7 @@ from twistedkv.protocols.http1.bodies import (
     chunk,
     chunk_of_parts,
 )
-from twistedkv.protocols.http1.heads import HEAD_END, MAX_HEAD_BYTES, parse_head, refuse_incomplete
+from twistedkv.protocols.http1.heads import EMPTY_LINES, HEAD_END, MAX_HEAD_BYTES, parse_head, refuse_incomplete
 from twistedkv.protocols.http1.responses import encode_beginning, encode_response
 from twistedkv.protocols.http1.states import (
     ANSWERING,
@@ -442,6 +442,8 @@ class HTTP1Connection(Protocol):
 
     def _serve_one(self, data: bytes, position: int) -> int:
         """Process the request at ``position``. Returns the number of bytes used, 0 if its head is incomplete."""
+        if empty_lines := EMPTY_LINES.match(data, position):
+            return empty_lines.end() - position
         head_end = data.find(HEAD_END, position)
         if head_end < 0 or head_end - position > MAX_HEAD_BYTES:
             refuse_incomplete(data[position : position + MAX_HEAD_BYTES + 1])

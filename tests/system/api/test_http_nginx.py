@@ -88,7 +88,7 @@ class NginxTests(HTTPCase):
             self.assertEqual(curl.get("/kv/a").body, value)
 
     def test_gzip(self) -> None:
-        """Compression makes entity tags weak. They still work for reads, and events still arrive at once."""
+        """Compression makes entity tags weak. They still work for reads and writes, and events still arrive at once."""
         curl = self.through("gzip")
         stream = curl.stream("/kv/a")
         curl.put("/kv/a", b"1")
@@ -96,3 +96,5 @@ class NginxTests(HTTPCase):
         etag = curl.get("/kv/a").etag
         self.assertEqual(etag[:2], "W/")
         self.assertEqual(curl.get("/kv/a?wait=50ms", *if_none_match(etag)).status, 304)
+        swaps = [curl.put("/kv/a", b"2", "-H", f"If-Match: {etag}").status for _ in range(2)]
+        self.assertEqual(swaps, [200, 412])

@@ -54,6 +54,13 @@ class RequestTests(SynchronousTestCase):
         )
         self.assertEqual(body, b'{"header":{"revision":"1"},"prev_kv":{"value":"YmFy"}}')
 
+    def test_empty_lines(self) -> None:
+        """They are ignored before a request, wherever the data is split."""
+        whole, data = Wire().send(PUT + PUT), b"\r\n" + PUT + b"\r\n\r\n\n" + PUT + b"\r\n"
+        for cut in range(1, len(data)):
+            wire = Wire()
+            self.assertEqual(wire.send(data[:cut]) + wire.send(data[cut:]), whole, cut)
+
     def test_requests_split_once(self) -> None:
         """Two pipelined requests are answered correctly, wherever their data is split."""
         whole = Wire().send(PUT + PUT)

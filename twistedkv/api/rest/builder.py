@@ -69,7 +69,7 @@ class RestAPI:
             polls=self.polls,
             streams=Streams(store=store, past=past, clock=clock, slicer=self._slicer),
             transactions=Transactions(
-                max_ops=config.max_txn_ops, memory=member.requests.read_memory, slicer=self._slicer
+                store=store, max_ops=config.max_txn_ops, memory=member.requests.read_memory, slicer=self._slicer
             ),
             max_request_bytes=config.max_request_bytes,
         )

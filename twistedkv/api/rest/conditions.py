@@ -1,4 +1,8 @@
-"""Entity tags, and the conditions ``If-Match`` and ``If-None-Match``. Source: RFC 9110 §8.8.3 and §13."""
+"""Entity tags, and the conditions ``If-Match`` and ``If-None-Match``. Source: RFC 9110 §8.8.3 and §13.
+
+Unlike in the RFC, ``If-Match`` also takes weak tags. Proxies that compress add ``W/``, and the tag still names exactly
+one state of the keys.
+"""
 
 from __future__ import annotations
 
@@ -7,12 +11,12 @@ from typing import Final, NamedTuple
 
 from twistedkv.api.rest.problems import Kind, Problem, invalid, quoted
 
-ABSENT: Final = "0"  # the tag of a key that does not exist; only a long poll can match it
+ABSENT: Final = "0"  # the tag of a key that does not exist; in If-None-Match, only a long poll matches it
 ANY: Final = "*"
 MAX_TAGS: Final = 32  # in one field
 
 # A tag without quotes is accepted, because a shell removes them so easily.
-_ELEMENT: Final = re.compile(r'[ \t]*+(?:(?P<weak>W/)?"(?P<tag>[^"]*+)"|(?P<bare>[^\s",]*+))[ \t]*+(?:,|\Z)')
+_ELEMENT: Final = re.compile(r'[ \t]*+(?:(?:W/)?"(?P<tag>[^"]*+)"|(?P<bare>[^\s",]*+))[ \t]*+(?:,|\Z)')
 
 
 class Conditions(NamedTuple):
@@ -25,12 +29,9 @@ class Conditions(NamedTuple):
         """Raise a Problem unless the state with this tag passes ``If-Match``."""
         if self.match is None:
             return
-        if tag == ABSENT:
-            raise precondition_failed(tag)
-        if not self.match:
-            detail = "The ETag in If-Match is empty or weak. If a proxy has made it weak (W/), send KV-Mod-Revision."
-            raise Problem(Kind.PRECONDITION_FAILED, detail, [etag(tag)])
-        if tag not in self.match and ANY not in self.match:
+        if not self.match and tag != ABSENT:
+            raise Problem(Kind.PRECONDITION_FAILED, "If-Match is empty. Send the ETag of a response.", [etag(tag)])
+        if tag not in self.match and (tag == ABSENT or ANY not in self.match):
             raise precondition_failed(tag)
 
     def check_change(self, tag: str) -> None:
@@ -59,8 +60,8 @@ def parse_conditions(match: str | None, none_match: str | None) -> Conditions:
     if match is None and none_match is None:
         return NO_CONDITIONS
     return Conditions(
-        None if match is None else _tags("If-Match", match, counts_weak=False),
-        None if none_match is None else _tags("If-None-Match", none_match, counts_weak=True),
+        None if match is None else _tags("If-Match", match),
+        None if none_match is None else _tags("If-None-Match", none_match),
     )
 
 
@@ -78,7 +79,7 @@ def precondition_failed(tag: str) -> Problem:
     return Problem(Kind.PRECONDITION_FAILED, detail, [etag(tag)])
 
 
-def _tags(name: str, value: str, *, counts_weak: bool) -> tuple[str, ...]:
+def _tags(name: str, value: str) -> tuple[str, ...]:
     tags: list[str] = []
     position = 0
     while position < len(value):
@@ -89,6 +90,6 @@ def _tags(name: str, value: str, *, counts_weak: bool) -> tuple[str, ...]:
         tag = element["tag"] or element["bare"] or ""
         if tag.strip("'") == ANY:  # quoted by mistake; as a tag that nothing has, it would let a lock be overwritten
             tag = ANY
-        if tag and (counts_weak or not element["weak"]):
+        if tag:
             tags.append(tag)
     return tuple(tags)

@@ -13,12 +13,13 @@ from typing import Final
 import orjson
 
 from twistedkv.api.rest.conditions import NO_CONDITIONS, etag, precondition_failed
-from twistedkv.api.rest.documents import entry_of, text_member
+from twistedkv.api.rest.documents import Document, entry_of, text_member
 from twistedkv.api.rest.exchange import Exchange, Reading
 from twistedkv.api.rest.past import Past
-from twistedkv.api.rest.problems import invalid
+from twistedkv.api.rest.problems import invalid, quoted
 from twistedkv.api.rest.requests import Request, page_target
 from twistedkv.api.services.reader import Reader, Room
+from twistedkv.keyspace.prefixes import Neighbours, may_lack_slash, sample_ranges
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.kv_pb2 import KeyValue
 from twistedkv.pb.methods import DELETE_RANGE, TXN
@@ -61,9 +62,10 @@ class Directories:
             raise invalid("This would delete all keys below a directory. Add ?recursive if you mean that.")
         key, range_end = request.keys
         delete = pb.DeleteRangeRequest(key=key, range_end=range_end)
+        warning = prefix_warning(self.store, request.name)
         if request.conditions is NO_CONDITIONS:
             response = await exchange.ask(DELETE_RANGE, delete)
-            return _deleted(response.deleted, response.header.revision)
+            return _deleted(response.deleted, response.header.revision, warning)
         await exchange.catch_up(request)
         request.conditions.check_change(self.current_tag(request))
         # A key that is deleted meanwhile passes this, which loses nothing that the client has not seen.
@@ -74,7 +76,7 @@ class Directories:
         outcome = await exchange.ask(TXN, txn)
         if not outcome.succeeded:
             raise precondition_failed(self.current_tag(request))
-        return _deleted(outcome.responses[0].response_delete_range.deleted, outcome.header.revision)
+        return _deleted(outcome.responses[0].response_delete_range.deleted, outcome.header.revision, warning)
 
     def _ranges(self, request: Request) -> list[pb.RangeRequest]:
         """The range that needs a permission, and one that needs about as much memory as the page."""
@@ -123,5 +125,22 @@ class Directories:
         return parts
 
 
-def _deleted(count: int, revision: int) -> Answer:
-    return Answer(200, Fields([*JSON.pairs, (b"KV-Revision", b"%d" % revision)]), b'{"deleted":%d}\n' % count)
+def prefix_warning(store: Store, prefix: bytes) -> Document:
+    """The member ``warning`` for the deletion of a prefix that lacks its slash; empty if there is no reason for one.
+
+    It names no key, because the user may not be allowed to read.
+    """
+    if not may_lack_slash(prefix):
+        return {}
+    neighbours = Neighbours(prefix)
+    for start, end in sample_ranges(prefix):
+        neighbours.add(key for chunk in store.index.span(start, end, 1) for key in chunk.keys)
+    if neighbours.unintended is None:
+        return {}
+    folder = quoted(prefix + b"/")
+    return {"warning": f"The prefix {quoted(prefix)} has also selected keys outside {folder}, as it lacks the slash."}
+
+
+def _deleted(count: int, revision: int, warning: Document) -> Answer:
+    body = orjson.dumps({"deleted": count, **warning}, option=orjson.OPT_APPEND_NEWLINE)
+    return Answer(200, Fields([*JSON.pairs, (b"KV-Revision", b"%d" % revision)]), body)

@@ -17,7 +17,15 @@ from twisted.python.failure import Failure
 from twistedkv.api.rest.problems import Kind, Problem, problem_of, quoted
 from twistedkv.api.rest.requests import Headers, Request
 from twistedkv.api.v2.access import Credentials
-from twistedkv.errors import AuthFailedError, Code, KVError, OldAuthRevisionError, RPCError, UserEmptyError
+from twistedkv.errors import (
+    AuthFailedError,
+    Code,
+    InvalidAuthTokenError,
+    KVError,
+    OldAuthRevisionError,
+    RPCError,
+    UserEmptyError,
+)
 from twistedkv.fairness import Client, client_of
 from twistedkv.pb.methods import AUTHENTICATE, LEASE_KEEP_ALIVE, RANGE, Method, Q, R
 from twistedkv.pb.rpc_pb2 import AuthenticateRequest, RangeRequest
@@ -71,6 +79,7 @@ class Exchange:
         "_caller",
         "_is_change",
         "_is_counted",
+        "_login",
         "_name",
         "_work",
         "headers",
@@ -97,6 +106,7 @@ class Exchange:
         self._work: Work | None = None  # while it waits
         self._is_counted = False  # for the rates of its user; later calls are free, so none is refused halfway
         self._caller = NOBODY  # of the last call that has succeeded
+        self._login: Login | None = None  # replaces the token
 
     @property
     def client(self) -> Client:
@@ -107,6 +117,18 @@ class Exchange:
     def user(self) -> str:
         """Whom the first call has identified; empty while authentication is disabled."""
         return self._caller.user
+
+    def stay_logged_in(self) -> Login | None:
+        """Keep the user of the token until the password changes or the user is deleted, even if the token expires.
+
+        Returns the credentials of all further calls, or None if they stay as they are.
+        """
+        auth, caller = self.services.auth, self._caller
+        if self.headers.token and self._login is None and caller.revision == auth.revision:
+            user = auth.find(caller.user)
+            if user is not None:
+                self._login = Login(caller.user, user.password)
+        return self._login
 
     def run(self, work: Work) -> None:
         """Run ``work`` until it has to wait, and send its response or its error when it ends."""
@@ -149,6 +171,8 @@ class Exchange:
             return error
         if isinstance(error, OldAuthRevisionError) and not self.headers.token:  # its password or certificate is fine
             return Problem(Kind.UNAVAILABLE, "Users or roles were changed during each attempt. Try again.")
+        if isinstance(error, AuthFailedError) and self._login is not None:  # the client has sent no password
+            error = InvalidAuthTokenError()
         if not isinstance(error, KVError | CancelledError):
             self.services.log_failure(error, "a request to the HTTP API")
         problem = problem_of(for_client(error), is_change=self._is_change)
@@ -186,7 +210,7 @@ class Exchange:
             cost = Cost.WRITE if self._is_change else Cost.OF_METHOD
         while True:
             given, was_enabled = self.headers.login, self.services.auth.enabled
-            credentials: str | Login = self.headers.token
+            credentials: str | Login = self._login or self.headers.token
             if given is not None and was_enabled and method is not AUTHENTICATE:
                 credentials = await self._log_in(given)
             call = ServiceCall(self, Head(method.path, NEEDS_LEADER, None, credentials), message, cost)
@@ -229,11 +253,7 @@ class Exchange:
         """Check a password. Only its first use is a login like that of a gRPC client, with bcrypt and a log entry."""
         login = self._remembered_login(given)
         if login is None:
-            try:
-                request = AuthenticateRequest(name=given.user, password=given.password.decode())
-            except ValueError:  # it is not UTF-8, unlike all names and passwords
-                raise AuthFailedError from None
-            await self.ask(AUTHENTICATE, request)
+            await self.ask(AUTHENTICATE, AuthenticateRequest(name=given.user, password=given.password.decode()))
             login = self._remembered_login(given)
         if login is None:  # the password was changed meanwhile
             raise AuthFailedError

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from typing import Final, NamedTuple
+from urllib.parse import quote
 
 from twistedkv.api.rest.conditions import ABSENT, ANY, NO_CONDITIONS, Conditions, etag, precondition_failed
 from twistedkv.api.rest.documents import lease_text
@@ -11,7 +12,7 @@ from twistedkv.api.rest.exchange import Exchange, Reading
 from twistedkv.api.rest.leases import Leases
 from twistedkv.api.rest.past import Past
 from twistedkv.api.rest.problems import Kind, Problem, quoted
-from twistedkv.api.rest.requests import MAX_REVISION, Request
+from twistedkv.api.rest.requests import KEYS_PATH, MAX_REVISION, Request
 from twistedkv.errors import Code, KVError
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.kv_pb2 import KeyValue
@@ -26,6 +27,7 @@ _TEXT: Final = b"Content-Type: text/plain; charset=utf-8\r\n"
 _BYTES: Final = b"Content-Type: application/octet-stream\r\n"
 _READ: Final = b'ETag: "%d"\r\nKV-Revision: %d\r\nKV-Mod-Revision: %d\r\nKV-Create-Revision: %d\r\nKV-Version: %d\r\n'
 _WRITTEN: Final = b'ETag: "%d"\r\nKV-Revision: %d\r\n'
+_SHOWN_BYTES: Final = 100  # of a key in a path; a message shortens the path to fewer
 
 
 class _Outcome(NamedTuple):
@@ -69,7 +71,7 @@ class Keys:
             if request.wait_s and conditions.is_unchanged(ABSENT):
                 return Reading(ABSENT, Answer(304, Fields(fields), b""))
             if request.is_past:
-                detail = f"The key {quoted(key)} did not exist at revision {revision}."
+                detail = f"The key {quoted(key)} did not exist at revision {revision}.{_slash_advice(key)}"
                 return Reading(ABSENT, Problem(Kind.NOT_FOUND, detail, fields).answer())
             return Reading(ABSENT, _not_found(key, fields).answer())
         pair = pairs[0]
@@ -188,7 +190,7 @@ class Keys:
 
 
 def _compares(key: bytes, conditions: Conditions) -> list[Compare]:
-    """The conditions for a transaction. ``If-Match`` must be ``*`` or a single revision."""
+    """The conditions for a transaction. ``If-Match`` must be ``*``, a single revision, or the tag of no key."""
     compares = []
     if conditions.match is not None:
         if ANY in conditions.match:
@@ -206,7 +208,7 @@ def _compares(key: bytes, conditions: Conditions) -> list[Compare]:
 
 def _is_one_compare(match: tuple[str, ...]) -> bool:
     """Whether :func:`_compares` can express these tags of ``If-Match``."""
-    return ANY in match or (len(match) == 1 and _is_revision(match[0]))
+    return len(match) == 1 and (match[0] in (ANY, ABSENT) or _is_revision(match[0]))
 
 
 def _is_revision(tag: str) -> bool:
@@ -228,8 +230,15 @@ def _lease_fields(lease_id: int, ttl_s: int) -> bytes:
 
 
 def _not_found(key: bytes, fields: list[tuple[bytes, bytes]]) -> Problem:
-    detail = f"The key {quoted(key)} does not exist. For a directory, end the path with a slash."
+    detail = f"The key {quoted(key)} does not exist.{_slash_advice(key)} For a directory, end the path with a slash."
     return Problem(Kind.NOT_FOUND, detail, fields)
+
+
+def _slash_advice(key: bytes) -> str:
+    """It does not say whether the other key exists, because long polls of different users share a response."""
+    if key.startswith(b"/"):
+        return ""
+    return f" If its name begins with a slash, the path is {quoted(f'{KEYS_PATH}//{quote(key[:_SHOWN_BYTES])}')}."
 
 
 def _is_text(value: bytes) -> bool:

@@ -466,7 +466,9 @@ components:
     If-Match:
       name: If-Match
       in: header
-      description: Answer 412 unless the current ETag is one of these. `*` matches any key that exists.
+      description: >-
+        Answer 412 unless the current ETag is one of these, with or without `W/`. `*` matches any key that exists, and
+        `"0"` a key that does not.
       schema: {$ref: "#/components/schemas/ETags"}
     If-None-Match:
       name: If-None-Match
@@ -702,6 +704,9 @@ components:
       type: object
       properties:
         deleted: &deleted {type: integer, format: int64, minimum: 0, description: The number of deleted keys.}
+        warning: &warning
+          type: string
+          description: Says that a prefix without a final slash, such as `shop`, has also deleted keys outside `shop/`.
       required: [deleted]
 
     Transaction:
@@ -792,6 +797,7 @@ components:
       properties:
         succeeded: {type: boolean, description: Whether all conditions held.}
         revision: {$ref: "#/components/schemas/Revision"}
+        warning: *warning
         results:
           description: One for each operation that has run, in their order.
           type: array

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Mapping, Sequence
 from enum import Enum
 from http import HTTPStatus
 from typing import Final
-
-import orjson
 
 from twistedkv import errors
 from twistedkv.errors import Code, KVError
@@ -68,11 +67,11 @@ class Problem(Exception):
         self.fields = fields
 
     def json(self) -> bytes:
-        """The problem details, on one line."""
+        """The problem details, on one line. They are ASCII, because some clients guess the encoding of this type."""
         status = self.kind.status
         title = _TITLES.get(status) or HTTPStatus(status).phrase
         details = {"type": "about:blank", "title": title, "status": status, "code": self.kind.code}
-        return orjson.dumps({**details, "detail": self.detail})
+        return json.dumps({**details, "detail": self.detail}, separators=(",", ":")).encode()
 
     def answer(self) -> Answer:
         """The response."""

@@ -12,6 +12,7 @@ from typing import Any, Final
 import orjson
 
 from twistedkv.api.http.jsonslices import slice_bytes
+from twistedkv.api.rest.directories import prefix_warning
 from twistedkv.api.rest.documents import Document, entry_of
 from twistedkv.api.rest.exchange import Exchange
 from twistedkv.api.rest.problems import Kind, Problem, invalid, quoted
@@ -25,6 +26,7 @@ from twistedkv.protocols.http import JSON, Answer, Fields
 from twistedkv.protocols.parts import Part, take_fields
 from twistedkv.server.core.readmemory import ReadMemory, Reservation
 from twistedkv.slices import Steps, at_once
+from twistedkv.storage.mvcc.store import Store
 from twistedkv.turns import Slicer
 
 _EXAMPLE: Final = '{"if": [{"key": "a", "value": "1"}], "then": [{"op": "put", "key": "a", "value": "2"}], "else": []}'
@@ -39,29 +41,44 @@ _MARKS_PER_ITEM: Final = 16  # quotes, or commas and brackets outside strings; a
 class Transactions:
     """Answers the requests for transactions."""
 
+    store: Store
     max_ops: int
     memory: ReadMemory
     slicer: Slicer
 
     async def answer(self, exchange: Exchange, body: bytes) -> Answer:
         """Run a transaction. The status is 200 whether its conditions hold or not."""
-        call = await exchange.call(TXN, parse_transaction(body, self.max_ops).SerializeToString())
+        txn = parse_transaction(body, self.max_ops)
+        warnings = {True: self._warning(txn.success), False: self._warning(txn.failure)}
+        call = await exchange.call(TXN, txn.SerializeToString())
         message, call.parts = list[Part](call.parts), ()
         size_bytes = sum(map(len, message))
         if size_bytes <= slice_bytes(self.slicer.size):
-            answer = at_once(self._encode(exchange, message, None))
+            answer = at_once(self._encode(exchange, message, warnings, None))
             return answer._replace(body=b"".join(answer.parts), parts=())
-        encode = partial(self._encode, exchange, message)
+        encode = partial(self._encode, exchange, message, warnings)
         steps = self.memory.run(exchange.take_over(call), lambda: size_bytes, encode)
         try:
             return await exchange.wait_for(self.slicer.run(steps, call.client))
         except KVError as error:
             raise results_lost(error.text.removeprefix("twistedkv: ")) from None
 
-    def _encode(self, exchange: Exchange, message: list[Part], reservation: Reservation | None) -> Steps[Answer]:
+    def _warning(self, operations: Sequence[pb.RequestOp]) -> Document:
+        """About the first prefix that lacks its slash."""
+        prefixes = (each.request_delete_range.key for each in operations if each.request_delete_range.range_end)
+        return next(filter(None, (prefix_warning(self.store, each) for each in prefixes)), {})
+
+    def _encode(
+        self,
+        exchange: Exchange,
+        message: list[Part],
+        warnings: Mapping[bool, Document],
+        reservation: Reservation | None,
+    ) -> Steps[Answer]:
         """Encode a ``TxnResponse``, which may have a large value for each operation.
 
         Args:
+            warnings: by whether the conditions hold.
             reservation: grows with the JSON, which escapes make up to six times as long. None for a small response.
         """
         whole = pb.TxnResponse()  # without the results
@@ -76,7 +93,8 @@ class Transactions:
                 yield from reservation.grow(exchange.held_bytes)
                 yield
         revision = whole.header.revision
-        opening = b'{"succeeded":%b,"revision":%d,"results":[' % (orjson.dumps(whole.succeeded), revision)
+        members = orjson.dumps({"succeeded": whole.succeeded, "revision": revision, **warnings[whole.succeeded]})
+        opening = members.removesuffix(b"}") + b',"results":['
         fields = Fields([*JSON.pairs, (b"KV-Revision", b"%d" % revision)])
         return Answer(200, fields, b"", parts=[opening, *results[1:], b"]}\n"])
 

@@ -62,8 +62,12 @@ def basic_credentials(field: str) -> Credentials | None:
         decoded = binascii.a2b_base64(field[len(_BASIC) :].encode("ascii"), strict_mode=True)
     except ValueError:
         return None
-    user, colon, password = decoded.partition(b":")
-    return Credentials(user.decode("utf-8", "surrogateescape"), password) if colon else None
+    try:
+        text = decoded.decode()
+    except UnicodeDecodeError:  # all names and passwords are UTF-8, but Python's requests and aiohttp send Latin-1
+        text = decoded.decode("latin-1")
+    user, colon, password = text.partition(":")
+    return Credentials(user, password.encode()) if colon else None
 
 
 class V2AccessControl:

@@ -14,6 +14,7 @@ from twistedkv.protocols.http import TARGET, Refusal, RequestHead
 
 MAX_HEAD_BYTES: Final = 16 * 1024
 HEAD_END: Final = b"\r\n\r\n"
+EMPTY_LINES: Final = re.compile(rb"[\r\n]+")  # are ignored before a request; RFC 9112 §2.2
 
 _REQUEST_LINE: Final = re.compile(r"([!#$%&'*+\-.^_`|~0-9A-Za-z]+) ([!-~\x80-\xff]+) HTTP/1\.([01])")
 _LINE_BEGINNING: Final = re.compile(r"[!#$%&'*+\-.^_`|~0-9A-Za-z]+(?: [ -~\x80-\xff]*)?")

@@ -130,7 +130,7 @@ class HTTPConnection(BaseConnection):
         self._end_request(Response(int(status.split()[1]), headers, body))
         if "transfer-encoding" in headers:
             self._chunks = ChunkedBody()
-        elif headers.get("content-type") == "text/event-stream":  # it has ended before it has begun
+        elif headers.get("content-type") == "text/event-stream; charset=utf-8":  # it has ended before it has begun
             self._take_events(body)
             self.close()
         elif not self.is_open or headers.get("connection") == "close":

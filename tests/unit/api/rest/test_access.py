@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
-from tests.support.rest import STREAM, RestCase, basic
+from base64 import b64encode
+
+from tests.support.rest import STREAM, Connection, RestCase, basic
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.auth_pb2 import Permission
+from twistedkv.server.auth.tokens import DEFAULT_TTL_S
 
 ANN = basic("ann")
 REQUESTS = (  # one of each kind, for a prefix
@@ -25,6 +28,10 @@ REQUESTS = (  # one of each kind, for a prefix
 
 def permission(prefix: str, kind: Permission.Type.ValueType) -> Permission:
     return Permission(permType=kind, key=f"{prefix}/".encode(), range_end=f"{prefix}0".encode())
+
+
+def event_names(stream: Connection) -> list[str]:
+    return [each.name for each in stream.events() if each.name]
 
 
 class UserTests(RestCase):
@@ -105,6 +112,56 @@ class UserTests(RestCase):
             self.assertEqual((poll.response().status, roots.response().body), (status, b"secret"), name)
             _ready, last = stream.events()
             self.assertEqual((last.name, last.data["status"], stream.has_ended), ("problem", status, True), name)
+
+    def test_latin_1(self) -> None:
+        """Python's requests and aiohttp encode a name and a password in this way."""
+        for name, request in (
+            ("UserAdd", pb.AuthUserAddRequest(name="jörg", password="grün")),
+            ("UserGrantRole", pb.AuthUserGrantRoleRequest(user="jörg", role="ann")),
+        ):
+            self.member.answer(name, request, "root")
+        for encoding in ("latin-1", "utf-8"):
+            field = f"Authorization: Basic {b64encode('jörg:grün'.encode(encoding)).decode()}"
+            self.assertEqual(self.get("/kv/own/a", field).status, 200, encoding)
+
+
+class ExpiredTokenTests(RestCase):
+    def begin(self) -> tuple[Connection, Connection]:
+        """A poll and a stream whose token has expired."""
+        self.start()
+        self.member.add_user("ann", permission("own", Permission.READWRITE))
+        self.member.enable_auth()
+        token = self.member.answer("Authenticate", pb.AuthenticateRequest(name="ann", password="pw")).token
+        bearer = f"Authorization: Bearer {token}"
+        poll, stream = self.connect(), self.connect()
+        self.assertIsNone(poll.send("GET", "/kv/own/a?wait=310", 'If-None-Match: "0"', bearer))
+        stream.send("GET", "/kv/own/", STREAM, bearer)
+        self.pass_time(DEFAULT_TTL_S + 1)
+        self.assertEqual(self.get("/kv/own/a", bearer).status, 401)
+        return poll, stream
+
+    def test_change(self) -> None:
+        """Both get the next change, also after a change of other users."""
+        poll, stream = self.begin()
+        self.member.answer("RoleAdd", pb.AuthRoleAddRequest(name="new"), "root")
+        self.http("PUT", "/kv/own/a", body=b"1", user="root")
+        self.assertEqual((poll.response().body, event_names(stream)), (b"1", ["ready", "put"]))
+
+    def test_no_change(self) -> None:
+        poll, _ = self.begin()
+        self.pass_time(10)
+        self.assertEqual(poll.response().status, 304)
+
+    def test_revocations(self) -> None:
+        for name, request, status in (
+            ("UserChangePassword", pb.AuthUserChangePasswordRequest(name="ann", password="new"), 401),
+            ("UserRevokeRole", pb.AuthUserRevokeRoleRequest(name="ann", role="ann"), 403),
+            ("UserDelete", pb.AuthUserDeleteRequest(name="ann"), 401),
+        ):
+            poll, stream = self.begin()
+            self.member.answer(name, request, "root")
+            self.http("PUT", "/kv/own/a", body=b"secret", user="root")
+            self.assertEqual((poll.response().status, event_names(stream)), (status, ["ready", "problem"]), name)
 
 
 class OriginTests(RestCase):

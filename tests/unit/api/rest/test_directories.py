@@ -111,3 +111,25 @@ class DirectoryTests(RestCase):
         self.assertEqual(refused.status, 412)
         self.assertEqual(self.http("DELETE", "/kv/a/?recursive", f"If-Match: {refused.etag}").json, {"deleted": 3})
         self.assertEqual(names(self.get("/kv/?recursive")), ["a", "a0"])
+
+
+class MissingSlashTests(RestCase):
+    def warns(self, prefix: str, *keys: str) -> bool:
+        """Whether the deletion of a prefix gives a warning. A transaction must agree."""
+        body = b'{"then": [{"op": "delete", "prefix": "%b"}]}' % prefix.encode()
+        found = set()
+        for method, target in (("DELETE", f"/kv/?recursive&prefix={prefix}"), ("POST", "/txn")):
+            for key in keys:
+                self.put(f"/kv/{key}")
+            found.add("warning" in self.http(method, target, body=body).json)
+        self.assertEqual(len(found), 1)
+        return found.pop()
+
+    def test_warning(self) -> None:
+        self.assertTrue(self.warns("shop", "shop/a", "shop-eu/a"))
+        self.assertTrue(self.warns("shop", "shop/a", "shopping"))
+        self.assertTrue(self.warns("shop", "shop-eu/a"))
+        self.assertFalse(self.warns("shop", "shop", "shop/a"))
+        self.assertFalse(self.warns("job", "job1", "job2"))
+        self.assertFalse(self.warns("shop-", "shop-eu/a", "shop-us/a"))
+        self.assertFalse(self.warns("shop/", "shop/a", "shop-eu/a"))

@@ -90,6 +90,18 @@ class ValueTests(RestCase):
         self.assert_problem(self.get("/kv/a?at=4s"), 410, "compacted")
 
 
+class MissTests(RestCase):
+    def test_leading_slash(self) -> None:
+        """A miss names the path of the key that begins with a slash. The text is ASCII, so no client misreads it."""
+        self.put("/kv//config/%C3%BC", b"1")
+        for target in ("/kv/config/%C3%BC", "/kv/config/%C3%BC?rev=2"):
+            miss = self.get(target)
+            self.assertIn("/kv//config/%C3%BC", miss.json["detail"])
+            self.assertIn("config/ü", miss.json["detail"])
+            self.assertTrue(miss.body.isascii())
+        self.assertNotIn("/kv/", self.get("/kv//other").json["detail"])
+
+
 class ConditionTests(RestCase):
     def test_changes(self) -> None:
         """RFC 9110 §13.1, for a key at revision {0}, and for one that does not exist."""
@@ -101,9 +113,12 @@ class ConditionTests(RestCase):
             "If-Match: *": (True, False),
             'If-None-Match: "*"': (False, True),
             "If-None-Match: '*'": (False, True),
-            'If-Match: W/"{0}"': (False, False),
+            'If-Match: W/"{0}"': (True, False),
             'If-Match: "0{0}"': (False, False),
-            'If-Match: "0"': (False, False),
+            'If-Match: "0"': (False, True),
+            'If-Match: "0", "{0}"': (True, True),
+            'If-Match: "0", *': (True, True),
+            'If-Match: "1", *': (True, False),
             'If-Match: "1"': (False, False),
             f'If-Match: "{"9" * 30}"': (False, False),
             "If-Match: ": (False, False),
@@ -123,6 +138,14 @@ class ConditionTests(RestCase):
                     response = self.http(method, f"/kv/{key}{query}", header.format(revision))
                     self.assertEqual(response.status, status if holds else 412, (header, method, query, key))
                     self.assertEqual(self.member.store.revision, before + (response.status < 300))
+
+    def test_one_of_two_creates(self) -> None:
+        """The tag of a 404 works like any other."""
+        tag = self.get("/kv/a").etag
+        connections = self.connect(), self.connect()
+        for each in connections:
+            each.begin("PUT", "/kv/a", f"If-Match: {tag}")
+        self.assertEqual([each.response().status for each in connections], [201, 412])
 
     def test_one_of_two_wins(self) -> None:
         """The loser learns the current tag."""

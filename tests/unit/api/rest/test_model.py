@@ -25,7 +25,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support import station
 from tests.support.kvmodel import KeyChange, Model
-from tests.support.rest import STREAM, Connection, Event, Response, RestMember
+from tests.support.rest import STREAM, STREAM_TYPE, Connection, Event, Response, RestMember
 from twistedkv.api.rest import directories
 from twistedkv.api.rest.watching import streams
 from twistedkv.pb import rpc_pb2 as pb
@@ -137,6 +137,10 @@ def entry(pair: KeyValue) -> Document:
 def deletion(keys: list[bytes]) -> pb.TxnRequest:
     """Deletes these keys at one revision."""
     return pb.TxnRequest(success=[pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=key)) for key in keys])
+
+
+def without_warning(response: Response) -> dict[str, Any]:
+    return {name: value for name, value in response.json.items() if name != "warning"}
 
 
 def revision_of(response: Response) -> int:
@@ -266,8 +270,8 @@ class Run:
             if self.chance(0.25):
                 tags = ["*"] if self.chance(0.3) else self.random.sample(own + others, self.random.choice([1, 1, 3]))
                 headers.append(f"{name}: {', '.join(tags)}")
-                matches = tag is not None and (tags == ["*"] or tag in tags)
-                results[name] = matches if name == "If-Match" else not (matches or f"W/{tag}" in tags)
+                matches = tag is not None and (tags == ["*"] or tag in tags or f"W/{tag}" in tags)
+                results[name] = matches or (tag is None and '"0"' in tags) if name == "If-Match" else not matches
         return Condition(headers, results["If-Match"], results["If-None-Match"])
 
     def condition_for(self, pair: KeyValue) -> Condition:
@@ -401,7 +405,9 @@ class Run:
         else:
             keys = [pair.key for pair in self.pairs(subject)]
             self.model.txn(deletion(keys))
-            self.equal((response.json, revision_of(response)), ({"deleted": len(keys)}, self.model.revision))
+            self.equal(
+                (without_warning(response), revision_of(response)), ({"deleted": len(keys)}, self.model.revision)
+            )
 
     def transact(self) -> None:
         request = pb.TxnRequest()
@@ -422,7 +428,8 @@ class Run:
                 pairs = each.response_range.kvs
                 results.append({"op": "get", "exists": bool(pairs)} | (entry(pairs[0]) if pairs else {}))
         self.equal(
-            response.json, {"succeeded": expected.succeeded, "revision": self.model.revision, "results": results}
+            without_warning(response),
+            {"succeeded": expected.succeeded, "revision": self.model.revision, "results": results},
         )
 
     def any_compare(self, compare: pb.Compare) -> Document:
@@ -709,7 +716,7 @@ class Run:
     def add_stream(self, stream: Stream) -> None:
         head = stream.connection.response()
         assert head is not None, "no response"
-        self.equal((head.status, head.headers["content-type"]), (200, "text/event-stream"))
+        self.equal((head.status, head.headers["content-type"]), (200, STREAM_TYPE))
         self.streams.append(stream)
         if len(self.streams) > 4:
             self.streams.pop(0).connection.close()

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tests.support.membercase import started
-from tests.support.rest import STREAM, Connection, Event, RestCase, parse_events
+from tests.support.rest import STREAM, STREAM_TYPE, Connection, Event, RestCase, parse_events
 from tests.support.services import ME
 from twistedkv.api.rest.watching import events
 from twistedkv.api.rest.watching.streams import HEARTBEAT_S
@@ -21,7 +21,7 @@ class StreamTests(RestCase):
         """Open a stream, and read its first event."""
         connection = self.connect()
         head = connection.send("GET", target, STREAM, *headers)
-        self.assertEqual((head.status, head.headers["content-type"]), (200, "text/event-stream"))
+        self.assertEqual((head.status, head.headers["content-type"]), (200, STREAM_TYPE))
         return connection
 
     def write_together(self, *keys: str, value: bytes = b"") -> None:
@@ -125,9 +125,20 @@ class StreamTests(RestCase):
         self.assert_problem(self.get("/kv/", STREAM, "Last-Event-ID: x"), 400, "invalid-request")
         self.assert_problem(self.get("/kv/?wait=1", STREAM), 400, "invalid-request")
         self.assert_problem(self.get("/kv/?rev=9", STREAM), 409, "future-revision")
-        self.assertEqual(self.http("HEAD", "/kv/", STREAM).headers["content-type"], "text/event-stream")
+        self.assertEqual(self.http("HEAD", "/kv/", STREAM).headers["content-type"], STREAM_TYPE)
         for others in (";q=0, */*", ",text/plain", "; q=0.5, application/json"):
             self.assertEqual(self.get("/kv/", f"{STREAM}{others}").headers["content-type"], "application/json")
         head = self.http("HEAD", "/kv/", "Accept: */*, text/plain;q=0.9, Text/Event-Stream")
-        self.assertEqual(head.headers["content-type"], "text/event-stream")
+        self.assertEqual(head.headers["content-type"], STREAM_TYPE)
         self.assertEqual(self.member.hub.streams, 0)
+
+
+class TextTests(RestCase):
+    def test_line_breaks_of_unicode(self) -> None:
+        """A client that splits the stream with ``str.splitlines`` gets whole events."""
+        stream = self.connect()
+        stream.send("GET", "/kv/", STREAM)
+        text = "Zürich ✅\x85\u2028\u2029\x1c\x0b"
+        self.put("/kv/a%E2%80%A8b", text.encode())
+        data = stream.events()[-1].data
+        self.assertEqual((data["key"], data["value"]), ("a\u2028b", text))

@@ -35,13 +35,14 @@ def request(method: str = "GET", authorization: str = "", common_name: str | Non
 
 class CredentialsTests(SynchronousTestCase):
     def test_what_is_understood(self) -> None:
-        """The name of the scheme is case-insensitive, and the password may have any bytes, including colons."""
+        """The name of the scheme is case-insensitive, and the password may have colons and be Latin-1."""
         for field, expected in (
             ("Basic cm9vdDpwdw==", Credentials("root", b"pw")),
             ("bASIC cm9vdDpwdw==", Credentials("root", b"pw")),
             ("Basic Og==", Credentials("", b"")),
             ("Basic YTpiOmM=", Credentials("a", b"b:c")),
-            ("Basic /zr/", Credentials("\udcff", b"\xff")),
+            ("Basic /zr/", Credentials("ÿ", "ÿ".encode())),  # Latin-1
+            ("Basic w786w78=", Credentials("ÿ", "ÿ".encode())),
         ):
             self.assertEqual(basic_credentials(field), expected)
 

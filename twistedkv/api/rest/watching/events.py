@@ -146,4 +146,12 @@ def _text_of(event: Event, position: Position) -> bytes:
         name, data = b"delete", {**text_member("key", pair.key), "mod_revision": pair.mod_revision}
     else:
         name, data = b"put", entry_of(pair)
-    return b"%bevent: %b\ndata: %b\n\n" % (position.line, name, orjson.dumps(data))  # JSON escapes line breaks
+    return b"%bevent: %b\ndata: %b\n\n" % (position.line, name, _one_line(orjson.dumps(data)))
+
+
+def _one_line(json: bytes) -> bytes:
+    """Escape the line breaks that JSON allows in strings. Python's requests and httpx split a stream at them."""
+    if not json.isascii():
+        for character in "\x85\u2028\u2029":
+            json = json.replace(character.encode(), b"\\u%04x" % ord(character))
+    return json

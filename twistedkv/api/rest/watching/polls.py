@@ -237,6 +237,7 @@ class Polls:
             raise Problem(Kind.TOO_MANY_REQUESTS, "This member has too many long polls. Ask another member.")
         poll.count.check(poll.exchange.user)
         poll.count.add(1)
+        poll.exchange.stay_logged_in()
         self.waiting_bytes += _size_of(poll)
         poll.client = client = poll.exchange.client
         self._counts[client] += 1

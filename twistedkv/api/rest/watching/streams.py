@@ -32,7 +32,7 @@ from twistedkv.waiting.deferreds import DeferredGroup
 HEARTBEAT_S: Final = 15.0  # proxies close a response that is silent for a minute
 KEPT_ENCODINGS: Final = 4  # of large responses, for other streams of the same keys
 
-_FIELDS: Final = Fields([(b"Content-Type", b"text/event-stream")])
+_FIELDS: Final = Fields([(b"Content-Type", b"text/event-stream; charset=utf-8")])  # some clients assume Latin-1
 _SMALL_BYTES: Final = 16 << 10  # a response up to this size is encoded at once
 _PROGRESS: Final = pb.WatchRequest(progress_request=pb.WatchProgressRequest()).SerializeToString()
 _MISSED: Final = (
@@ -58,6 +58,7 @@ class Streams:
         position = Position.parse(event_id) if event_id else None
         try:
             call = await exchange.catch_up(request)
+            login = exchange.stay_logged_in()
             if position is None:
                 position = Position(await self.past.revision(exchange, request) or self.store.revision)
         except KVError as error:
@@ -72,7 +73,8 @@ class Streams:
             )
             return Answer(200, _FIELDS, events.compacted(problem, self.store.revision))
         if not exchange.is_over:
-            _Stream(self, exchange, call.head._replace(path=WATCH.path), position).start(request)
+            head = call.head._replace(path=WATCH.path, credentials=login or call.head.credentials)
+            _Stream(self, exchange, head, position).start(request)
         return None
 
     def encode(self, message: Sequence[bytes], cursor: Cursor, client: Client) -> Steps[Encoded]:

@@ -1,0 +1,48 @@
+"""Notices a prefix that lacks its final slash: ``shop`` also selects ``shop-eu/a``, where ``shop/`` was meant.
+
+Without Twisted, because ``tkv get`` and ``tkv del`` import this module.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+
+from twistedkv.pb.keys import prefix_end, prefix_range
+
+
+def may_lack_slash(prefix: bytes) -> bool:
+    """Whether a prefix ends with a letter or a digit, and not with a separator as ``shop/`` and ``shop:`` do."""
+    return prefix.decode(errors="replace")[-1:].isalnum()
+
+
+def sample_ranges(prefix: bytes) -> list[tuple[bytes, bytes]]:
+    """The ranges of a prefix before, in and after its folder. Their first keys are enough for :class:`Neighbours`."""
+    start, end = prefix_range(prefix + b"/")
+    return [(prefix + b"\0", start), (start, end), (end, prefix_end(prefix))]
+
+
+@dataclass(slots=True)
+class Neighbours:
+    """Looks for a key that a prefix selects outside the folder of that name.
+
+    A prefix such as ``job`` for ``job1`` and ``job2`` selects no folder at all, so it counts as intended.
+    """
+
+    prefix: bytes
+    _outside: bytes | None = None
+    _has_folders: bool = False
+
+    def add(self, keys: Iterable[bytes]) -> None:
+        """Note keys that start with the prefix."""
+        if may_lack_slash(self.prefix):
+            for key in keys:
+                rest = key[len(self.prefix) :]
+                self._has_folders |= b"/" in rest
+                if self._outside is None and rest and not rest.startswith(b"/"):
+                    self._outside = key
+
+    @property
+    def unintended(self) -> bytes | None:
+        """A key that the user probably has not meant."""
+        return self._outside if self._has_folders else None
