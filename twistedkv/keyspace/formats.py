@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, TypeAlias
 
 _CONVERT: Final = "convert it to JSON, YAML, TOML, INI or lines of NAME=value"
 _RESTORE: Final = "restore it with `tkv snapshot restore`, start a member on the result, and run `tkv export` there"
+
+Warn: TypeAlias = Callable[[str], None]
+"""Is told where the keys may differ from what the file's author has meant."""
 
 
 class RecordError(ValueError):

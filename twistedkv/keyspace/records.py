@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Any, Final
 
-from twistedkv.keyspace.formats import RecordError
+from twistedkv.keyspace.formats import RecordError, Warn
 from twistedkv.keyspace.syntax import Entry, members, read_entries
 from twistedkv.pb.kv_pb2 import KeyValue
 
@@ -61,7 +61,9 @@ def yaml_format() -> Format:
     return Format("", "", "", write)
 
 
-def read_records(file: io.BufferedReader, name: str = "", nested: str | None = None) -> Iterator[KeyValue]:
+def read_records(
+    file: io.BufferedReader, name: str = "", nested: str | None = None, warn: Warn = lambda text: None
+) -> Iterator[KeyValue]:
     """The keys and values in a file. ``lease`` is 1 if the key had a lease.
 
     Args:
@@ -73,7 +75,7 @@ def read_records(file: io.BufferedReader, name: str = "", nested: str | None = N
     """
     reader = _Reader(nested)
     try:
-        for entry in read_entries(file, name):
+        for entry in read_entries(file, name, warn):
             try:
                 yield from reader.read(entry)
             except UnicodeEncodeError as error:

@@ -5,19 +5,24 @@ An error names the line, but does not show it, because it may contain a password
 
 from __future__ import annotations
 
-import configparser
 import re
 import tomllib
+from collections.abc import Iterator
+from itertools import islice
 from typing import Any, Final
 
-from twistedkv.keyspace.formats import RecordError
+from twistedkv.keyspace.formats import RecordError, Warn
 
 _TOML_TOKEN: Final = re.compile(
     r"""(?P<string> "{3} (?:[^\\]|\\.)*? "{3,5} | '{3} .*? '{3,5} | " (?:[^"\\]|\\.)* " | '[^']*' )
       | \#[^\n]* | (?P<bare> (?:\d{4}-\d\d-\d\d\ (?=\d))? [\w:.+-]+ ) | [][{}=,]""",
     re.VERBOSE | re.DOTALL,
 )
-_NO_SECTION: Final = "\0"  # has the settings before the first section
+_INI_SECTION: Final = re.compile(r"\[(.+)\]")
+_INI_STATEMENT: Final = re.compile(
+    r"\[[^][,]+\]\s*(?:[#;].*)?$|[\w.-][\w .\t[\]-]*(?:=(?!=)|:\s)"
+)  # not a==1, http://a
+_INI_OPEN_VALUE: Final = re.compile(r"[^=:]*[=:]")
 _SWITCH: Final = re.compile(r"[\w.-]+")  # a name without a value, as in my.cnf
 _PROPERTY_LINE: Final = re.compile(r"^(?:[ \t\f]|\\\n)*(?:[#!].*|(?P<line>(?:[^\\\n]|\\[\s\S])+))", re.MULTILINE)
 _PROPERTY: Final = re.compile(r"(?P<name>(?:[^\\=: \t\f]|\\.)*)[ \t\f]*[=:]?[ \t\f]*(?P<value>.*)")
@@ -60,35 +65,52 @@ def _quote_values(text: str) -> str:
     return _TOML_TOKEN.sub(rewrite, text)
 
 
-def read_ini(text: str) -> list[dict[str, Any]]:
-    """The settings before the first section, and the sections. Nothing is expanded or inherited from ``[DEFAULT]``."""
-    parser = _CaseSensitiveParser(interpolation=None, strict=False, allow_no_value=True, default_section="")
-    try:
-        parser.read_string(f"[{_NO_SECTION}]\n{text}")
-    except (configparser.ParsingError, AttributeError) as error:
-        errors = getattr(error, "errors", None)
-        if not errors:  # an AttributeError, or since Python 3.13 a MultilineContinuationError
-            raise RecordError("invalid INI: an indented line follows a name without a value") from None
-        number, _ = errors[0]
-        raise RecordError(f"invalid INI: line {number - 1}: expected [section] or name = value") from None
-    sections: dict[str, dict[str, str]] = {}
-    for section in parser.sections():
-        for name, value in parser.items(section):
-            if value is None and not _SWITCH.fullmatch(name):
-                number = [line.strip() for line in text.split("\n")].index(name) + 1
-                raise RecordError(f"invalid INI: line {number}: expected [section] or name = value")
-            sections.setdefault(section, {})[name] = value or ""
-    return [sections.pop(_NO_SECTION, {}), sections]
+def read_ini(text: str, warn: Warn) -> Iterator[dict[str, Any]]:
+    """Each setting, in its section if it has one. Nothing is expanded or inherited from ``[DEFAULT]``."""
+    section = None
+    for number, (first, *more) in _ini_statements(text, warn):
+        if header := _INI_SECTION.match(first):
+            section = header[1]
+            continue
+        name, *values = (each.strip() for each in re.split("[=:]", first, maxsplit=1))
+        if not (name if values else _SWITCH.fullmatch(name)):
+            raise RecordError(f"invalid INI: line {number}: expected [section] or name = value")
+        if any(more) and not values:
+            raise RecordError(f"invalid INI: line {number}: an indented line follows a name without a value")
+        setting = {name: "\n".join([*values, *more]).rstrip()}
+        yield setting if section is None else {section: setting}
 
 
-class _CaseSensitiveParser(configparser.ConfigParser):
-    def optionxform(self, optionstr: str) -> str:
-        return optionstr
+def _ini_statements(text: str, warn: Warn) -> Iterator[tuple[int, list[str]]]:
+    """For each section header and each setting, the number of its first line, and its lines without indentation.
+
+    A line that is indented further than a setting continues its value, unless it is a setting or a header itself. After
+    ``name =`` it always does, because ``setup.cfg`` has lists of ``name = value`` there.
+    """
+    lines: list[str] = []
+    start = indent = 0
+    for number, line in enumerate(text.split("\n"), 1):
+        content = line.strip()
+        if content.startswith(("#", ";")) or not (content or lines):
+            continue
+        depth = len(line.expandtabs()) - len(line.expandtabs().lstrip())
+        continues = not content or (bool(lines) and depth > indent and not _INI_SECTION.match(lines[0]))
+        if continues and _INI_STATEMENT.match(content):
+            continues = bool(_INI_OPEN_VALUE.fullmatch(lines[0]))
+            if continues and not any(islice(lines, 1, None)):
+                warn(f"line {number} is indented further than line {start}, so it is a part of that value")
+        if continues:
+            lines.append(content)
+        else:
+            if lines:
+                yield start, lines
+            start, lines, indent = number, [content], depth
+    if lines:
+        yield start, lines
 
 
-def read_properties(text: str) -> dict[str, str]:
+def read_properties(text: str) -> Iterator[tuple[str, str]]:
     """The names and values of a ``.properties`` file. Source: ``java.util.Properties.load``."""
-    properties = {}
     for found in _PROPERTY_LINE.finditer(text):
         line = re.sub(r"\\\n[ \t\f]*", "", found["line"] or "")
         parts = _PROPERTY.match(line)
@@ -98,8 +120,7 @@ def read_properties(text: str) -> dict[str, str]:
                 f"invalid properties: line {number}: \\u needs four hex digits; write a backslash as \\\\"
             )
         if parts and line.strip(" \t\f"):
-            properties[_unescape(parts["name"])] = _unescape(parts["value"])
-    return properties
+            yield _unescape(parts["name"]), _unescape(parts["value"])
 
 
 def _unescape(text: str) -> str:

@@ -10,11 +10,11 @@ import io
 import json
 import re
 from codecs import BOM_UTF8, BOM_UTF16_BE, BOM_UTF16_LE
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import PurePath
 from typing import Any, Final, NamedTuple, TextIO
 
-from twistedkv.keyspace.formats import RecordError, explain_failure, refuse_foreign
+from twistedkv.keyspace.formats import RecordError, Warn, explain_failure, refuse_foreign
 from twistedkv.keyspace.settings import read_ini, read_properties, read_toml
 
 CHUNK: Final = 1 << 18
@@ -53,33 +53,47 @@ class Entry(NamedTuple):
     source: str = ""  # the text, if it is JSON
 
 
-def read_entries(file: io.BufferedReader, name: str) -> Iterator[Entry]:
-    """The entries of a file in UTF-8, or in UTF-16 as PowerShell writes it. Its name and beginning tell the syntax."""
+def read_entries(file: io.BufferedReader, name: str, warn: Warn) -> Iterator[Entry]:
+    """The entries of a file. Its name and its beginning tell the syntax.
+
+    It is in UTF-8, or in UTF-16 as PowerShell writes it. Java's properties may also be in Latin-1.
+    """
     head = file.peek(1)
     encoding = "utf-16" if head.startswith((BOM_UTF16_LE, BOM_UTF16_BE)) else "utf-8-sig"
-    start = head.decode(encoding, "ignore").lstrip()
+    start = re.sub(r"\r\n?", "\n", head.decode(encoding, "ignore")).lstrip()
     path = PurePath(name.lower())
     sample = (start.encode() if encoding == "utf-16" else head.removeprefix(BOM_UTF8))[:_HEAD_BYTES]
     has_sections = _has_sections(path, start)
     is_json = start.startswith(("[", "{")) and not has_sections
     refuse_foreign(sample, "" if is_json else path.suffix)
+    may_be_latin_1 = path.suffix == ".properties" and not head.startswith((BOM_UTF8, BOM_UTF16_LE, BOM_UTF16_BE))
     try:
-        with io.TextIOWrapper(file, encoding) as text:
+        with _utf_8_or_latin_1(file.read(), warn) if may_be_latin_1 else io.TextIOWrapper(file, encoding) as text:
             if is_json:
                 yield from _read_json(text)
             elif has_sections or path.suffix in (".toml", ".ini", ".properties") or _is_env(path, start):
-                for content in _read_settings(text.read(), path.suffix, has_sections):
+                for content in _read_settings(text.read(), path.suffix, has_sections, warn):
                     yield Entry(content, "the file", is_listed=False)
             elif path.suffix in (".csv", ".tsv"):  # a value with a colon would make it valid YAML
                 explain_failure(b"", path.suffix)
             else:
-                yield from _read_yaml(text)
+                yield from _read_yaml(text, warn)
     except UnicodeDecodeError as error:
         raise RecordError(f"the file is not UTF-8: {error}") from None
     except RecordError:
         if not (is_json or has_sections or path.suffix in (*_YAML_SUFFIXES, ".toml", ".ini", ".env")):
-            explain_failure(sample, path.suffix)
+            explain_failure(re.sub(rb"\r\n?", b"\n", sample), path.suffix)
         raise
+
+
+def _utf_8_or_latin_1(data: bytes, warn: Warn) -> TextIO:
+    """Source: ``java.util.PropertyResourceBundle``."""
+    try:
+        text = data.decode()
+    except UnicodeDecodeError:
+        warn("the file is not UTF-8, so it is read as Latin-1")
+        text = data.decode("latin-1")
+    return io.StringIO(text, newline=None)
 
 
 def _has_sections(path: PurePath, start: str) -> bool:
@@ -94,17 +108,17 @@ def _has_sections(path: PurePath, start: str) -> bool:
     return "=" in start  # [1] and ["a"] can be both
 
 
-def _read_settings(text: str, suffix: str, has_sections: bool) -> list[dict[str, Any]]:
-    """The mappings of a file that has lines of names and values."""
+def _read_settings(text: str, suffix: str, has_sections: bool, warn: Warn) -> Iterable[dict[str, Any]]:
+    """The mappings of a file that has lines of names and values. A name that occurs twice is in two of them."""
     if suffix == ".toml":
         return [read_toml(text)]
     if suffix == ".ini":
-        return read_ini(text)
+        return read_ini(text, warn)
     if suffix == ".properties" and not has_sections:
-        return [read_properties(text)]
+        return [{name: value} for name, value in read_properties(text)]
     if not has_sections:
         try:
-            return [dict(_variables(text))]
+            return [{name: value} for name, value in _variables(text)]
         except RecordError:
             if suffix == ".env" or not _SECTION.search(text):
                 raise
@@ -113,7 +127,7 @@ def _read_settings(text: str, suffix: str, has_sections: bool) -> list[dict[str,
     except RecordError as error:
         if suffix not in _INI_SUFFIXES and _TOML_ONLY.search(text):  # as INI, its values would keep their quotes
             raise RecordError(f"{error}; if the file is INI, give it a name that ends with .ini") from None
-    return read_ini(text)
+    return read_ini(text, warn)
 
 
 def members(source: str) -> Iterator[tuple[str, Any, str]]:
@@ -163,7 +177,7 @@ def _read_json(file: TextIO) -> Iterator[Entry]:
         raise RecordError(f"the file is incomplete: it ends after record {number}, without the ] of its list")
 
 
-def _read_yaml(file: TextIO) -> Iterator[Entry]:
+def _read_yaml(file: TextIO, warn: Warn) -> Iterator[Entry]:
     import yaml
 
     events = map(_check_tag, yaml.parse(file, Loader=getattr(yaml, "CSafeLoader", yaml.SafeLoader)))
@@ -187,8 +201,13 @@ def _read_yaml(file: TextIO) -> Iterator[Entry]:
                 content = [content_of(each) for each in until_end()]
             case _:
                 content = {}
+                names = set()  # without those that a merge has added
                 for each in until_end():
-                    _add_member(content, each, content_of(each), content_of(next(events)))
+                    name = content_of(each)
+                    _add_member(content, each, name, content_of(next(events)))
+                    if name in names and name in content:
+                        warn(f"{_line(each)} repeats a name of its mapping, so only the last value counts")
+                    names.add(name)
         if event.anchor:
             anchors[event.anchor] = content
         return content

@@ -8,6 +8,7 @@ from contextlib import aclosing
 from dataclasses import dataclass
 
 from twistedkv.client.kv.rangereader import RangeReader
+from twistedkv.keyspace.formats import Warn
 from twistedkv.keyspace.records import Format, RecordError, read_records
 from twistedkv.pb.kv_pb2 import KeyValue
 
@@ -37,13 +38,13 @@ class Source:
     new: bytes
     nested: str | None
 
-    def records(self, file: io.BufferedReader) -> Iterator[KeyValue]:
+    def records(self, file: io.BufferedReader, warn: Warn) -> Iterator[KeyValue]:
         """The keys to import, under their new names. ``lease`` is 1 if the key had a lease.
 
         Raises:
             RecordError: the file is invalid.
         """
-        for record in read_records(file, self.name, self.nested):
+        for record in read_records(file, self.name, self.nested, warn):
             if record.key.startswith(self.old):
                 record.key = self.new + record.key[len(self.old) :]
                 if not record.key:

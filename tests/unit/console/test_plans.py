@@ -206,6 +206,12 @@ class ImportTests(StreamCase):
             upload = Upload("", b"", source.encode(), target.encode(), None)
             self.assertEqual(upload.key_for(name.encode()).decode(), expected, (source, target, name))
 
+    def test_keys_that_the_file_lacks(self):
+        """They are kept, and the preview names them."""
+        self.last("import", **file_of({"l/0": "ann", "l/1": "eve"}, "app/"))
+        (warning,) = self.preview("import", **file_of({"l/0": "ann"}, "app/"))["warnings"]
+        self.assertIn("app/l/1", warning["text"])
+
     def test_export_and_import(self):
         """A folder's export, imported into that folder, restores it."""
         pairs = {f"/a/{number}": str(number) for number in range(1100)} | {"/a/a/x": "deep", "/a/": "itself"}

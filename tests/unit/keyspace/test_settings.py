@@ -24,7 +24,8 @@ class SettingsTests(SynchronousTestCase):
     def check(self, text: str, suffix: str, expected: dict[str, str]) -> None:
         """The result depends neither on the file's name, nor on its encoding and line ends."""
         for name in (f"a{suffix}", f"A{suffix.upper()}", "a.conf", "-"):
-            for data in (text.encode(), text.replace("\n", "\r\n").encode("utf-8-sig"), text.encode("utf-16")):
+            crlf, cr = text.replace("\n", "\r\n"), text.replace("\n", "\r")
+            for data in (text.encode(), crlf.encode("utf-8-sig"), cr.encode(), text.encode("utf-16")):
                 self.assertEqual(values(data, name), expected, name)
 
     def test_toml(self) -> None:
@@ -68,6 +69,39 @@ up = true
         expected = {"Top": "010", "DEFAULT/a": "5%", "my db/url": "x://h;b#c", "my db/skip-dns": "", "my db/l": "1\n2"}
         self.check(text, ".ini", expected)
         self.check("[1]\na = b\n", ".ini", {"1/a": "b"})
+
+    def test_indented_ini(self) -> None:
+        """Settings and sections may have any indentation."""
+        text = " [a]\nb = x\n\tc = 2\n      d e: 3\n\n         [f] ; note\non\n  g[]=4\n"
+        self.check(text, ".ini", {"a/b": "x", "a/c": "2", "a/d e": "3", "f/on": "", "f/g[]": "4"})
+
+    def test_continued_ini_values(self) -> None:
+        """Other indented lines belong to the value, as do all below a name whose value begins on the next line."""
+        text = "[a]\nb = x\n  y==1\n\n  # note\n  http://z\n\nc =\n  d = e:f\n  g = h\ni = 1\n"
+        self.check(text, ".ini", {"a/b": "x\ny==1\n\nhttp://z", "a/c": "\nd = e:f\ng = h", "a/i": "1"})
+
+    def test_env_with_comment(self) -> None:
+        self.check("# note\nA=1\nB=2\n", ".env", {"A": "1", "B": "2"})
+
+    def test_latin_1_properties(self) -> None:
+        """The first byte that is not UTF-8 may come late."""
+        text = "# note\r" * 5000 + "größe=a\x85\\\r  ü\r"
+        for encoding in ("latin-1", "utf-8", "utf-8-sig", "utf-16"):
+            self.assertEqual(values(text.encode(encoding), "a.properties"), {"größe": "a\x85ü"}, encoding)
+
+    def test_warnings(self) -> None:
+        """The reader says when it has guessed, or has dropped a value."""
+        for data, name, count in (
+            (b"a=\xfc", "a.properties", 1),
+            (b"a=\xc3\xbc", "a.properties", 0),
+            (b"a =\n  b = 1\n  c = 2", "a.ini", 1),
+            (b"a =\n  b\n  c", "a.ini", 0),
+            (b"a:\n  b: 1\n  b: 2", "a.yaml", 1),
+            (b"<<: {a: 1}\na: 2", "a.yaml", 0),
+        ):
+            warnings: list[str] = []
+            list(read_records(io.BufferedReader(io.BytesIO(data)), name, warn=warnings.append))
+            self.assertEqual(len(warnings), count, data)
 
     def test_other_syntaxes_stay(self) -> None:
         """Brackets do not turn JSON or a .env file into INI."""

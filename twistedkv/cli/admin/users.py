@@ -12,6 +12,7 @@ from twistedkv.cli.admin.register import invite_user
 from twistedkv.cli.arguments import exact_arguments, from_key_option, prefix_option
 from twistedkv.cli.command import Group
 from twistedkv.cli.failures import CommandError, Status
+from twistedkv.cli.kv.prefixes import warn_of_later_keys
 from twistedkv.cli.output import Fields, Line, Unquoted, header_fields, quoted, show, show_confirmation, write_lines
 from twistedkv.cli.session import ask, connected
 from twistedkv.client import methods
@@ -265,6 +266,8 @@ def grant_permission(arguments: tuple[str, ...], prefix: bool, from_key: bool) -
     permission.key, permission.range_end = _permission_range(keys, prefix, from_key)
     request = pb.AuthRoleGrantPermissionRequest(name=name, perm=permission)
     show_confirmation(ask(methods.ROLE_GRANT_PERMISSION, request), f"Role {name} updated")
+    if prefix:
+        warn_of_later_keys(permission.key)
 
 
 @role.command("revoke-permission", example="role revoke-permission reader /config/ --prefix")

@@ -15,6 +15,7 @@ from twistedkv.cli.arguments import exact_arguments
 from twistedkv.cli.command import Command, settings
 from twistedkv.cli.failures import CommandError, Status
 from twistedkv.cli.keyspace.scan import Scan
+from twistedkv.cli.kv.prefixes import warn_of_joined_names, warn_of_later_keys
 from twistedkv.cli.output import write_lines
 from twistedkv.cli.session import open_channel, run_connected
 from twistedkv.cli.terminal import printable, progress
@@ -73,6 +74,9 @@ def make_mirror(
         text = "`--dest-prefix` and `--no-dest-prefix` cannot be set at the same time, choose one"
         raise CommandError(text, Status.BAD_ARGUMENTS)
     new_prefix = "" if no_dest_prefix else dest_prefix or prefix
+    warn_of_later_keys(os.fsencode(prefix))
+    if prefix.endswith("/"):
+        warn_of_joined_names(os.fsencode(prefix), os.fsencode(new_prefix))
 
     async def work(source: Channel) -> None:
         chosen = replace(

@@ -12,8 +12,9 @@ from twistedkv.cli.arguments import prefix_option
 from twistedkv.cli.command import Command
 from twistedkv.cli.completion import complete_key
 from twistedkv.cli.failures import CommandError, Status
-from twistedkv.cli.keyspace.review import Flags, Review, Wording, live_leases_option, show_all_option
+from twistedkv.cli.keyspace.review import Flags, Review, Wording, dry_run_option, live_leases_option, show_all_option
 from twistedkv.cli.keyspace.revisions import HistoryGoneError, Point, compaction_error, parse_point, resolve_point
+from twistedkv.cli.kv.prefixes import check_prefix
 from twistedkv.cli.session import connected
 from twistedkv.cli.terminal import key_count
 from twistedkv.client.kv.times import known_times
@@ -36,6 +37,7 @@ _BACKUPS: Final = "older values are only in backups, from which `tkv snapshot re
 @prefix_option
 @click.option("--to", required=True, metavar="TIME|REVISION", help="Time or revision whose values to restore.")
 @click.option("-y", "--yes", is_flag=True, help="Revert without a preview or confirmation.")
+@dry_run_option
 @click.option(
     "--with-leases/--without-leases",
     default=None,
@@ -50,6 +52,7 @@ async def revert(
     prefix: bool,
     to: str,
     yes: bool,
+    dry_run: bool,
     with_leases: bool | None,
     live_leases: bool,
     show_all: bool,
@@ -74,6 +77,7 @@ async def revert(
         raise EmptyKeyError
     flags = Flags(
         yes=yes,
+        dry_run=dry_run,
         with_leases=with_leases,
         live_leases=live_leases,
         show_all=show_all or not sys.stdout.isatty(),  # a pager or a script gets the whole list
@@ -90,6 +94,8 @@ async def _revert(channel: Channel, key: bytes, is_prefix: bool, point: Point, f
     if revision == _EMPTY_STORE and not isinstance(point, int):  # probably a wrong time zone; would delete all keys
         hint = "times are local unless they have a zone; to delete the keys, use `del`"
         raise CommandError(f"there were no keys yet at {time_text(point)}", hint=hint)
+    if is_prefix:
+        await check_prefix(channel, key, (0, revision))
 
     async def make_plan(planner: Planner) -> Plan:
         try:

@@ -44,6 +44,7 @@ _SKIPPED: Final = {
     Reason.TOO_LARGE: "Skipped {keys} whose values are too large for the server.",
 }
 
+dry_run_option = click.option("--dry-run", is_flag=True, help="Only show what would change.")
 live_leases_option = click.option("--live-leases", is_flag=True, help="Also change keys that have a live lease.")
 show_all_option = click.option("--show-all", is_flag=True, help="Show all changes, not only the first 100.")
 show_secrets_option = click.option("--show-secrets", is_flag=True, help="Show values that look like secrets.")
@@ -92,11 +93,16 @@ class Wording:
 
     def applied(self, plan: Plan, revision: int) -> str:
         """The line after the last transaction, which has this revision."""
-        return f"{self.verb.capitalize()}ed {key_count(plan.count)}: {_counts(plan)}."
+        return f"{self.verb.capitalize()}ed {key_count(plan.count - plan.counts[Action.DELETE])}: {_counts(plan)}."
+
+    def warnings(self, plan: Plan) -> Iterator[str]:
+        """The lines for standard error, with or without a preview."""
+        return warning_lines(plan)
 
 
 def _counts(plan: Plan) -> str:
-    return f"{plan.counts[Action.CREATE]:,} new, {plan.counts[Action.CHANGE]:,} changed, {plan.same:,} unchanged"
+    counts = f"{plan.counts[Action.CREATE]:,} new, {plan.counts[Action.CHANGE]:,} changed, {plan.same:,} unchanged"
+    return f"{counts}, {plan.counts[Action.DELETE]:,} deleted" if plan.counts[Action.DELETE] else counts
 
 
 @dataclass
@@ -208,7 +214,7 @@ class Review:
         return change_lines(change, hides_secrets=not self.flags.show_secrets)
 
     def _warn(self, plan: Plan) -> None:
-        for line in warning_lines(plan):
+        for line in self.wording.warnings(plan):
             click.echo(line, err=True)
 
     def _report_skipped(self, plan: Plan) -> Status:

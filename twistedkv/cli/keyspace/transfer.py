@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import io
 import os
+import shlex
 import sys
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import ExitStack
 from itertools import islice
 from pathlib import Path
@@ -17,20 +18,25 @@ from twistedkv.cli.arguments import revision_option
 from twistedkv.cli.command import Command
 from twistedkv.cli.failures import CommandError, Status
 from twistedkv.cli.files import STREAM, open_output, seekable_input
+from twistedkv.cli.keyspace.preview import omitted_names
 from twistedkv.cli.keyspace.review import (
     Flags,
     Review,
     Wording,
+    dry_run_option,
     live_leases_option,
     show_all_option,
     show_secrets_option,
 )
 from twistedkv.cli.keyspace.revisions import parse_past_time, resolve_point
 from twistedkv.cli.keyspace.scan import Scan
+from twistedkv.cli.kv.prefixes import warn_of_joined_names, warn_of_neighbours
 from twistedkv.cli.session import run_connected
-from twistedkv.cli.terminal import key_count, progress, prompting
+from twistedkv.cli.terminal import key_count, printable, progress, prompting
 from twistedkv.client.transport.channel import Channel
-from twistedkv.keyspace.plans.kinds import plan_import
+from twistedkv.keyspace.plans.kinds import Scope, plan_import
+from twistedkv.keyspace.plans.plan import MAX_NAMED, Plan
+from twistedkv.keyspace.prefixes import Neighbours, may_lack_slash
 from twistedkv.keyspace.records import Format, RecordError, json_format, yaml_format
 from twistedkv.keyspace.syntax import CHUNK
 from twistedkv.keyspace.transfer import Source, export_keys
@@ -85,34 +91,61 @@ async def _write_all(
     if time is not None:
         revision = await resolve_point(channel, parse_past_time(time, "; for a revision, use --rev"))
     scan = Scan(channel, prefix, revision)
+    neighbours = Neighbours(prefix)
     count = leased = 0
     with progress("Exporting", "keys", file) as report:
         async for text, page in export_keys(scan, style):
             file.write(text.encode())
             count += len(page)
             leased += sum(1 for pair in page if pair.lease)
+            neighbours.add(pair.key for pair in page)
             report(count, scan.count)
+    warn_of_neighbours(neighbours)
     return count, leased, scan.revision
 
 
 async def _batches(source: Source, path: Path) -> AsyncIterator[Sequence[KeyValue]]:
     """The keys to import. ``path`` is the file, or a copy of it."""
+    neighbours = Neighbours(source.old)
     with open(path, "rb", buffering=CHUNK) as file:
-        records = source.records(cast(io.BufferedReader, file))
+        records = source.records(cast(io.BufferedReader, file), lambda text: click.echo(f"Warning: {text}.", err=True))
         while True:
             with prompting():  # reading may block
                 batch = list(islice(records, _BATCH_KEYS))
             if not batch:
-                return
+                break
+            neighbours.add(source.old + each.key.removeprefix(source.new) for each in batch)
             yield batch
+    warn_of_neighbours(neighbours)
+
+
+class _Importing(Wording):
+    """The lines of ``import``. ``prefix`` is that of its :class:`Scope`."""
+
+    def __init__(self, prefix: bytes) -> None:
+        super().__init__(verb="import")
+        self._prefix = prefix
+
+    def warnings(self, plan: Plan) -> Iterator[str]:
+        yield from super().warnings(plan)
+        for folder, kept in islice(plan.kept.items(), MAX_NAMED):
+            name = printable(folder)
+            advice = (
+                "add --prune" if self._prefix else f"import only that folder, with --from={shlex.quote(name)} --prune"
+            )
+            yield f"Warning: the file lacks {key_count(kept.count)} stored below {name}. To delete such keys, {advice}."
+            yield from omitted_names(kept)
+        if len(plan.kept) > MAX_NAMED:
+            yield f"Warning: the same applies to another {len(plan.kept) - MAX_NAMED:,} folders."
 
 
 @click.command("import", cls=Command)
 @click.argument("file", default=STREAM)
 @click.option("-y", "--yes", is_flag=True, help="Import without a preview or confirmation.")
-@click.option("--dry-run", is_flag=True, help="Only show what would change.")
+@dry_run_option
 @click.option("--from", "old", default="", metavar="PREFIX", help="Import only keys that start with this prefix.")
 @click.option("--to", "new", metavar="PREFIX", help="Replace the prefix of --from with this prefix, or add it.")
+@click.option("--prune", is_flag=True, help="Delete the keys below --to or --from that the file does not have.")
 @click.option(
     "--with-leases/--without-leases",
     default=None,
@@ -126,12 +159,15 @@ async def _batches(source: Source, path: Path) -> AsyncIterator[Sequence[KeyValu
 @live_leases_option
 @show_all_option
 @show_secrets_option
-def import_(file: str, old: str, new: str | None, nested: str | None, **chosen: Any) -> Status:
+def import_(file: str, old: str, new: str | None, prune: bool, nested: str | None, **chosen: Any) -> Status:
     """Import keys from a JSON, YAML, TOML, INI or .env file.
 
     Reads the output of `tkv export`, `etcdctl get -w json` and `consul kv export`, or settings with names and
-    values. Shows what would change, and asks before importing. Other keys are kept. If the file is invalid, nothing is
-    imported. The import stops if somebody changes one of its keys in the meantime. To resume it, repeat the command.
+    values. Shows what would change, and asks before importing. If the file is invalid, nothing is imported. The import
+    stops if somebody changes one of its keys in the meantime. To resume it, repeat the command.
+
+    Stored keys that the file lacks, such as a former item of a list, are kept unless you add --prune. A warning names
+    those below --to or --from, or else those in the file's folders.
 
     Keys that had a lease in the export, and existing keys with a live lease, are skipped. The exit status is then 1,
     unless you pass --without-leases.
@@ -141,8 +177,10 @@ def import_(file: str, old: str, new: str | None, nested: str | None, **chosen: 
       YAML, TOML   one for each value, such as db/host and hosts/0
       JSON         one for each name; nested objects need --nested
       INI          section/name; [DEFAULT] is an ordinary section, and quotes
-                   and comments after a value are part of the value
-      .properties  one for each name, with Java's escape sequences decoded
+                   and comments after a value are part of the value; an
+                   indented line that is no setting continues the value
+      .properties  one for each name, with Java's escape sequences decoded;
+                   the file may be in Latin-1
       .env         one for each variable; $NAME is not expanded
 
     Values are stored as written, so 1.10, 010 and no stay as they are. Escape sequences in double quotes are decoded.
@@ -153,17 +191,22 @@ def import_(file: str, old: str, new: str | None, nested: str | None, **chosen: 
     Examples:
       tkv import config.yaml
       tkv import config.yaml --from=/config/ --to=/test/config/
-      tkv import .env --to=/shop/
+      tkv import .env --to=/shop/ --prune
       tkv --profile=old export | tkv --profile=new import --yes
     """
     source = Source(file, os.fsencode(old), os.fsencode(old if new is None else new), nested)
-    review = Review(Wording(verb="import"), Flags(can_ask=file != STREAM, **chosen))
+    scope = Scope(b"" if may_lack_slash(source.new) else source.new, prune)
+    if prune and not scope.prefix:
+        hint = "name it with its final slash, as in --to=shop/, or as in --from=shop/ if the file's keys begin with it"
+        raise CommandError("--prune needs the folder whose other keys it may delete", Status.BAD_ARGUMENTS, hint)
+    warn_of_joined_names(source.old, source.new)
+    review = Review(_Importing(scope.prefix), Flags(can_ask=file != STREAM, **chosen))
 
     async def work(channel: Channel) -> Status:
         with ExitStack() as stack:
             with prompting():  # a pipe may be slow
                 path = stack.enter_context(seekable_input(file))
-            return await review.run(channel, lambda planner: plan_import(planner, _batches(source, path)))
+            return await review.run(channel, lambda planner: plan_import(planner, _batches(source, path), scope))
 
     try:
         return run_connected(work)

@@ -6,7 +6,7 @@ import os
 import signal
 import sys
 import time
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
@@ -23,6 +23,7 @@ from twistedkv.cli.arguments import (
 from twistedkv.cli.command import Command, settings
 from twistedkv.cli.completion import complete_key
 from twistedkv.cli.failures import CommandError, SignalError, Status, as_command_error
+from twistedkv.cli.kv.prefixes import check_prefix, warn_of_neighbours
 from twistedkv.cli.options import complete_words
 from twistedkv.cli.output import show_response
 from twistedkv.cli.session import ask, ask_first_server, run_connected
@@ -31,8 +32,10 @@ from twistedkv.client.transport.retry import is_transient
 from twistedkv.errors import Code, CompactedError, KVError, RateLimitedError
 from twistedkv.gocompat.durations import parse_duration_s
 from twistedkv.gocompat.words import parse_int
+from twistedkv.keyspace.prefixes import Neighbours, may_lack_slash
 from twistedkv.pb import rpc_pb2 as pb
-from twistedkv.pb.keys import FROM_KEY, prefix_range
+from twistedkv.pb.keys import FROM_KEY, prefix_end, prefix_range
+from twistedkv.pb.methods import Method, Q, R
 
 if TYPE_CHECKING:  # slow to import
     from twistedkv.client.transport.channel import Channel
@@ -147,6 +150,10 @@ def get(
         raise CommandError("--count-only is only for `--write-out=fields`", Status.BAD_ARGUMENTS)
     if print_value_only and settings().write_out != "simple":
         raise CommandError("print-value-only is only for `--write-out=simple`", Status.BAD_ARGUMENTS)
+    if selection["prefix"] and print_value_only:  # otherwise the user sees the keys
+        neighbours = Neighbours(os.fsencode(arguments[0]))
+        neighbours.add(pair.key for pair in response.kvs)
+        warn_of_neighbours(neighbours)
     show_response(response, print_value_only)
 
 
@@ -179,7 +186,7 @@ def delete(arguments: tuple[str, ...], prefix: bool, from_key: bool, prev_kv: bo
             time.sleep(_DELETE_DELAY_S)  # noqa: TID251 - only the user can end it early
         except KeyboardInterrupt:
             raise SignalError(signal.SIGINT) from None
-    show_response(ask(methods.DELETE_RANGE, request))
+    show_response(ask_deleting(methods.DELETE_RANGE, request, [request]))
 
 
 @click.command(cls=Command, example="compaction 1000")
@@ -191,6 +198,20 @@ def compaction(text: str, physical: bool) -> None:
         revision = parse_int(text)
     ask(methods.COMPACT, pb.CompactionRequest(revision=revision, physical=physical))
     click.echo(f"compacted revision {revision}")
+
+
+def ask_deleting(method: Method[Q, R], request: Q, deletions: Iterable[pb.DeleteRangeRequest]) -> R:
+    """Make a call that has these deletions. Warn first about each prefix that selects more than was probably meant."""
+    prefixes = [each.key for each in deletions if may_lack_slash(each.key) and each.range_end == prefix_end(each.key)]
+    if not prefixes:
+        return ask(method, request)
+
+    async def check_and_ask(channel: Channel) -> R:
+        for prefix in dict.fromkeys(prefixes):
+            await check_prefix(channel, prefix)
+        return await channel.unary(method, request)
+
+    return run_connected(check_and_ask)
 
 
 def put_request(

@@ -12,9 +12,8 @@ import click
 from twistedkv.cli.arguments import exact_arguments
 from twistedkv.cli.command import Command
 from twistedkv.cli.failures import CommandError, Status
-from twistedkv.cli.kv.keys import delete, delete_request, get, put, put_request, range_request
+from twistedkv.cli.kv.keys import ask_deleting, delete, delete_request, get, put, put_request, range_request
 from twistedkv.cli.output import quoted, show_response
-from twistedkv.cli.session import ask
 from twistedkv.client import methods
 from twistedkv.gocompat.words import QUOTED, parse_int, split_words, unquote
 from twistedkv.pb import rpc_pb2 as pb
@@ -75,7 +74,8 @@ def txn(interactive: bool) -> None:
         success=read("success requests (get, put, del):", parse_request),
         failure=read("failure requests (get, put, del):", parse_request),
     )
-    show_response(ask(methods.TXN, request))
+    deletions = [each.request_delete_range for each in (*request.success, *request.failure)]
+    show_response(ask_deleting(methods.TXN, request, deletions))
 
 
 def parse_compare(line: str) -> pb.Compare:

@@ -6,6 +6,7 @@ import marshal
 from collections.abc import AsyncGenerator, AsyncIterable, Awaitable, Callable, Mapping, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass, replace
+from functools import partial
 from heapq import merge
 from itertools import islice
 from typing import Final
@@ -13,14 +14,17 @@ from typing import Final
 from twistedkv.client.kv.rangereader import RangeReader
 from twistedkv.errors import Code, PermissionDeniedError, RPCError
 from twistedkv.keyspace.comparing import Difference, side_by_side
+from twistedkv.keyspace.formats import RecordError
 from twistedkv.keyspace.plans.access import Found
 from twistedkv.keyspace.plans.applying import Receipt, StoppedError, digest
-from twistedkv.keyspace.plans.plan import Change, Expiring, Plan, Reason, name_of
+from twistedkv.keyspace.plans.plan import Change, Expiring, Omitted, Plan, Reason, name_of
 from twistedkv.keyspace.plans.planner import Planner
 from twistedkv.keyspace.plans.units import Spool
 from twistedkv.pb.kv_pb2 import KeyValue
 
 _IMPORT_KEYS: Final = 5000  # that are sorted or compared at a time
+_MAX_FOLDERS: Final = 1000  # in which an import without a prefix looks for other keys; each takes a request
+_REPEATED: Final = "the file has different values for this key, and only the last one is imported"
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,6 +42,19 @@ class Choice:
 
 EVERYTHING: Final = Choice()
 ONLY_THE_KEY: Final = Choice(names=(b"",))
+
+
+@dataclass(frozen=True, slots=True)
+class Scope:
+    """Where an import looks for stored keys that its file lacks.
+
+    Attributes:
+        prefix: of all keys of the file. If it is empty, the import looks into the file's folders, and deletes nothing.
+        prunes: delete these keys, instead of noting them in :attr:`Plan.kept`.
+    """
+
+    prefix: bytes = b""
+    prunes: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,13 +135,21 @@ async def plan_delete(planner: Planner, prefix: bytes) -> Plan:
     return await planner.finish()
 
 
-async def plan_import(planner: Planner, batches: AsyncIterable[Sequence[KeyValue | Expiring]]) -> Plan:
-    """Write the keys of a file. A record with a lease stands for a key that had one. The last value of a key counts."""
+async def plan_import(
+    planner: Planner, batches: AsyncIterable[Sequence[KeyValue | Expiring]], scope: Scope | None = None
+) -> Plan:
+    """Write the keys of a file. A record with a lease stands for a key that had one. The last value of a key counts.
+
+    Args:
+        scope: None ignores the stored keys that the file lacks.
+    """
     records = _Records(spills=planner.limit_bytes is None)
     async for batch in batches:
         for record in batch:
             records.add(record)
-    numbers = await records.in_order(planner.pause)
+    numbers = await records.in_order(planner.pause, partial(planner.plan.warn, warning=_REPEATED))
+    if scope is not None:
+        await _plan_other_keys(planner, scope, records, numbers)
     remaining = iter(numbers)
     for _ in range(0, len(numbers), _IMPORT_KEYS):
         chosen = list(islice(remaining, _IMPORT_KEYS))
@@ -220,17 +245,29 @@ class _Records:
         rest = (record.value, 0, record.end_s) if isinstance(record, Expiring) else (record.value, record.lease, None)
         self._rests.add(marshal.dumps(rest))
 
-    async def in_order(self, pause: Callable[[], Awaitable[None]]) -> Sequence[int]:
-        """The number of each key's last record, in the order of the keys. Takes no memory if they came in order."""
+    async def in_order(
+        self, pause: Callable[[], Awaitable[None]], on_replaced: Callable[[bytes], None]
+    ) -> Sequence[int]:
+        """The number of each key's last record, in the order of the keys. Takes no memory if they came in order.
+
+        Args:
+            on_replaced: gets the key of each record that is replaced by a different one.
+        """
         numbers = range(len(self._keys))
         if self._is_sorted:
             return numbers
         last: dict[bytes, int] = {}
         runs = []  # sorted, and without a key in common
         for start in range(0, len(numbers), _IMPORT_KEYS):
-            some = {self.key(number): number for number in numbers[start : start + _IMPORT_KEYS]}
-            runs.append(sorted(key for key in some if key not in last))
-            last |= some
+            new = []
+            for number in numbers[start : start + _IMPORT_KEYS]:
+                key = self.key(number)
+                if key not in last:
+                    new.append(key)
+                elif self._rest(last[key]) != self._rest(number):
+                    on_replaced(key)
+                last[key] = number
+            runs.append(sorted(new))
             await pause()
         keys = merge(*runs)
         ordered: list[int] = []
@@ -245,10 +282,72 @@ class _Records:
     def take(self, number: int) -> KeyValue | Expiring:
         """A record, which cannot be taken again."""
         key = self.key(number)
-        value, lease, end_s = marshal.loads(self._rests.read(range(number, number + 1)))
+        value, lease, end_s = self._rest(number)
         self._keys.release(number)
         self._rests.release(number)
         return KeyValue(key=key, value=value, lease=lease) if end_s is None else Expiring(key, value, end_s)
+
+    def value(self, number: int) -> bytes:
+        return self._rest(number)[0]
+
+    def _rest(self, number: int) -> tuple[bytes, int, int | None]:
+        rest: tuple[bytes, int, int | None] = marshal.loads(self._rests.read(range(number, number + 1)))
+        return rest
+
+
+async def _plan_other_keys(planner: Planner, scope: Scope, records: _Records, numbers: Sequence[int]) -> None:
+    """Delete or note the stored keys that the records lack. ``numbers`` are those of :meth:`_Records.in_order`."""
+    prunes = scope.prunes and bool(scope.prefix)
+    if not numbers:
+        if prunes:  # the command that should have written the file has probably failed
+            raise RecordError("it has no keys to import, so --prune would delete all; use `tkv del` for that")
+        return
+    keys = map(records.key, numbers)
+    key = next(keys, None)
+    for folder in [scope.prefix] if scope.prefix else await _folders_of(planner, records, numbers):
+        try:
+            reader = RangeReader(planner.channel, folder, await planner.begin(folder), keys_only=not prunes)
+            async with aclosing(reader.pages()) as pages:
+                async for page in pages:
+                    for pair in page:
+                        while key is not None and key < pair.key:
+                            key = next(keys, None)
+                        if pair.key == key:
+                            continue
+                        if prunes:
+                            await planner.set(pair.key, pair, None, is_own_lease=False)
+                            await planner.advance(reader.count)
+                        else:
+                            planner.plan.kept.setdefault(folder, Omitted()).add(pair.key)
+                    await planner.pause()
+        except PermissionDeniedError:  # the user may be allowed to read only the keys of the file
+            if prunes:
+                raise
+
+
+async def _folders_of(planner: Planner, records: _Records, numbers: Sequence[int]) -> list[bytes]:
+    """The deepest folder that has all keys of a file, or else its top folders, in order."""
+    first, last = (records.key(each).split(b"/")[:-1] for each in (numbers[0], numbers[-1]))
+    common = b""
+    for one, other in zip(first, last, strict=False):
+        if one != other or one == b"0":  # a list with one item may have had more
+            break
+        common += one + b"/"
+    if common.strip(b"/"):
+        return [common]
+    folders: set[bytes] = set()
+    for count, number in enumerate(numbers, 1):
+        key = records.key(number)
+        end = key.find(b"/", len(key) - len(key.lstrip(b"/")))
+        if end > 0:
+            folders.add(key[: end + 1])
+        elif records.value(number) in (b"[]", b"{}"):  # a list or a table that may have had items
+            folders.add(key + b"/")
+        if len(folders) == _MAX_FOLDERS:
+            break
+        if count % _IMPORT_KEYS == 0:
+            await planner.pause()
+    return sorted(folders)
 
 
 def _content(pair: KeyValue | None) -> tuple[bytes, int] | None:

@@ -88,6 +88,12 @@ class Omitted:
     count: int = 0
     keys: list[bytes] = field(default_factory=list)
 
+    def add(self, key: bytes) -> None:
+        """Count a key."""
+        self.count += 1
+        if len(self.keys) < MAX_NAMED:
+            self.keys.append(key)
+
 
 @dataclass(eq=False, slots=True)
 class Plan:
@@ -99,6 +105,7 @@ class Plan:
         shown: the first changes.
         warnings: about the first values that the plan would break, by their keys.
         warning_count: the number of all such values.
+        kept: the keys that an import leaves although its file lacks them, by their folder.
         partners: for both names of each key that moves, the other one.
         kept_leases: of the keys that get another value, and keep their lease.
         ends_s: of the keys that get a new lease; see :class:`Expiring`.
@@ -112,6 +119,7 @@ class Plan:
     warnings: dict[bytes, str] = field(default_factory=dict)
     warning_count: int = 0
     omitted: dict[Reason, Omitted] = field(default_factory=dict)
+    kept: dict[bytes, Omitted] = field(default_factory=dict)
     units: Units = field(default_factory=Units)
     partners: dict[bytes, bytes] = field(default_factory=dict)
     kept_leases: dict[bytes, int] = field(default_factory=dict)
@@ -167,10 +175,7 @@ class Plan:
 
     def omit(self, key: bytes, reason: Reason) -> None:
         """Count a key that is left out."""
-        omitted = self.omitted.setdefault(reason, Omitted())
-        omitted.count += 1
-        if len(omitted.keys) < MAX_NAMED:
-            omitted.keys.append(key)
+        self.omitted.setdefault(reason, Omitted()).add(key)
 
 
 def name_of(key: bytes) -> str:

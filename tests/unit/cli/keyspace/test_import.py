@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import shlex
 import tempfile
 from collections.abc import AsyncIterator
@@ -17,16 +18,82 @@ from twistedkv.errors import NoLeaderError
 from twistedkv.keyspace.plans.applying import Application, UncertainError
 
 
-class ImportTests(ChangeCase):
+class ImportCase(ChangeCase):
     commands = (transfer,)
 
-    def file(self, content: object) -> str:
+    def file(self, content: object, name: str = "keys.json") -> str:
         directory = tempfile.TemporaryDirectory()
         self.addCleanup(directory.cleanup)
-        path = Path(directory.name, "keys.json")
-        path.write_text(json.dumps(content))
+        path = Path(directory.name, name)
+        path.write_text(content if isinstance(content, str) else json.dumps(content))
         return str(path)
 
+
+class DifferenceTests(ImportCase):
+    """The stored keys differ from the file."""
+
+    def said(self, toml: str, *flags: str) -> str:
+        return self.run_command("import", self.file(toml, "app.toml"), *flags).stderr
+
+    def test_removed_item(self) -> None:
+        """It is named with and without a preview, and --prune deletes it in a way that can be taken back."""
+        self.put("app-eu/a", "1")
+        self.said('admins = ["ann", "eve"]', "--to=app/", "--yes")
+        before = self.data()
+        for flag in ("--dry-run", "--yes"):
+            self.assertRegex(self.said('admins = ["ann"]', "--to=app/", flag), "(?s)--prune.*app/admins/1")
+        self.said('admins = ["ann"]', "--to=app/", "--prune", "--dry-run")
+        self.assertEqual(self.data(), before)
+        said = self.said('admins = ["ann"]', "--to=app/", "--prune", "--yes")
+        self.assertEqual(set(self.data()), {"app-eu/a", "app/admins/0"})
+        self.assertEqual(self.said('admins = ["ann"]', "--to=app/", "--yes"), "")
+        self.tkv("revert", "--yes", *shlex.split(said.partition("tkv revert ")[2]))
+        self.assertEqual(self.data(), before)
+
+    def test_without_a_prefix(self) -> None:
+        """The import looks into the file's folders, and the options that it offers delete only that key."""
+        self.put("other/a", "1")
+        for old, new, left in (
+            ("a = [1, 2]\nz = 1", "a = [1]\nz = 1", "a/1"),
+            ("[[b]]\nx = 1\n[[b]]\nx = 2", "[[b]]\nx = 1", "b/1/x"),
+            ("[other.c]\nx = 1\ny = 2", "[other.c]\nx = 1", "other/c/y"),
+        ):
+            self.said(old, "--yes")
+            keys = set(self.data())
+            said = self.said(new, "--yes")
+            self.assertIn(left, said)
+            self.said(new, *re.findall(r"--from=\S+|--prune", said), "--yes")
+            self.assertEqual(set(self.data()), keys - {left})
+        self.assertIn("a/0", self.said("a = []", "--yes"))
+
+    def test_prune_is_refused(self) -> None:
+        """It needs a folder, and a file with keys."""
+        self.put("app/a", "1")
+        for content, flags in (({"b": "1"}, ()), ({"b": "1"}, ("--to=app",)), ([], ("--to=app/",))):
+            self.refusal("import", self.file(content), "--prune", "--yes", *flags)
+        self.assertEqual(set(self.data()), {"app/a"})
+
+    def test_prune_leaves_live_leases(self) -> None:
+        self.grant(7)
+        self.put("app/lock", "", 7)
+        result = self.run_command("import", self.file({"a": "1"}), "--to=app/", "--prune", "--yes")
+        self.assertEqual((result.return_value, set(self.data())), (1, {"app/a", "app/lock"}))
+
+    def test_repeated_name(self) -> None:
+        """A value that a later one replaces gets a warning, unless the two are equal."""
+        for name in ("a.ini", "a.env", "a.properties"):
+            said = self.run_command("import", self.file("lost=1\nsame=1\nlost=2\nsame=1\n", name), "--dry-run").stderr
+            self.assertIn("lost", said)
+            self.assertNotIn("same", said)
+
+    def test_missing_slash(self) -> None:
+        file = self.file({"shop/a": "1", "shop-eu/a": "1"})
+        self.assertIn("shop-eu/a", self.run_command("import", file, "--from=shop", "--to=b", "--dry-run").stderr)
+        self.assertIn('"b/"', self.run_command("import", file, "--to=b", "--dry-run").stderr)
+        self.assertEqual(self.run_command("import", file, "--from=shop/", "--to=b/", "--dry-run").stderr, "")
+
+
+class ImportTests(ImportCase):
     def test_key_that_was_unchanged(self) -> None:
         """A key that the preview has counted as unchanged is not written, whatever happens to it."""
         self.put("host", "db1")

@@ -32,6 +32,15 @@ class RevertTests(ChangeCase):
         self.assertEqual(self.data(), values)
         self.assertEqual(self.tkv("revert", "--prefix", "/a/", f"--to={past}"), "Nothing to revert.\n")
 
+    def test_dry_run(self) -> None:
+        """It shows the changes, succeeds, and changes nothing, even with --yes."""
+        past = self.put("k", "old")
+        self.put("k", "new")
+        for flags in ((), ("--yes",)):
+            result = self.run_command("revert", "k", f"--to={past}", "--dry-run", *flags, stdin=Terminal(b"y\n"))
+            self.assertIn("+ old", result.stdout)
+            self.assertEqual((result.return_value, self.data()), (0, {"k": ("new", 0)}))
+
     def test_single_key(self) -> None:
         """Without --prefix, other keys that start with KEY are kept."""
         past = self.put("k", "old")

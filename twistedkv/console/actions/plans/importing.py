@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+from collections import deque
 from collections.abc import AsyncGenerator, Callable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
@@ -10,7 +11,11 @@ from typing import Any, Final
 
 from twistedkv.console.sessions import Session
 from twistedkv.errors import Code, RPCError
-from twistedkv.keyspace.plans.plan import name_of
+from twistedkv.keyspace.formats import Warn
+from twistedkv.keyspace.plans.kinds import Scope, plan_import
+from twistedkv.keyspace.plans.plan import MAX_NAMED, Plan, name_of
+from twistedkv.keyspace.plans.planner import Planner
+from twistedkv.keyspace.prefixes import Neighbours
 from twistedkv.keyspace.records import RecordError, read_records
 from twistedkv.pb.kv_pb2 import KeyValue
 
@@ -48,8 +53,21 @@ class Upload:
         return self.target + rest.removeprefix(b"/").removeprefix(self.target.removeprefix(b"/"))
 
 
-async def read_upload(
-    session: Session, upload: Upload, reserve: Callable[[int], None]
+async def plan_upload(planner: Planner, session: Session, upload: Upload, reserve: Callable[[int], None]) -> Plan:
+    """The plan that imports a file. Its warnings say where the stored keys will differ from the file."""
+    notes: deque[str] = deque(maxlen=MAX_NAMED)
+    scope = Scope(upload.target if upload.target.endswith(b"/") else b"")
+    plan = await plan_import(planner, _read_upload(session, upload, reserve, notes.append), scope)
+    if notes:
+        plan.warn(upload.name.encode(errors="replace"), "; ".join(notes))
+    for folder, kept in plan.kept.items():
+        others = f" and {kept.count - 1:,} more" if kept.count > 1 else ""
+        plan.warn(folder, f"the file lacks {name_of(kept.keys[0])}{others}; an import here deletes no keys")
+    return plan
+
+
+async def _read_upload(
+    session: Session, upload: Upload, reserve: Callable[[int], None], warn: Warn
 ) -> AsyncGenerator[Sequence[KeyValue], None]:
     """The records of a file with their new names, in batches. They are parsed in a thread.
 
@@ -57,7 +75,7 @@ async def read_upload(
         reserve: gets the memory that each batch needs. A small YAML file can stand for a lot of data.
     """
     reserve(len(upload.content))
-    next_batch = partial(_next_batch, _records(upload))
+    next_batch = partial(_next_batch, _records(upload, warn))
     while True:
         try:
             batch = await session.resources.in_thread(session.channel.reactor, next_batch)
@@ -69,13 +87,15 @@ async def read_upload(
         yield batch
 
 
-def _records(upload: Upload) -> Iterator[KeyValue]:
+def _records(upload: Upload, warn: Warn) -> Iterator[KeyValue]:
     file: Any = io.BufferedReader(io.BytesIO(upload.content))
+    neighbours = Neighbours(upload.source)
     names: dict[bytes, bytes] = {}  # in the file, by key
-    for record in read_records(file, upload.name, upload.nested):
+    for record in read_records(file, upload.name, upload.nested, warn):
         name = record.key
         if not name.startswith(upload.source):
             continue
+        neighbours.add([name])
         key = upload.key_for(name)
         if not key:
             raise RecordError("the name of a key would be empty; enter a prefix for the keys")
@@ -84,6 +104,8 @@ def _records(upload: Upload) -> Iterator[KeyValue]:
             raise RecordError(f"both {one} and {other} would become {both}; enter the prefix that is to be replaced")
         record.key = key
         yield record
+    if neighbours.unintended is not None:
+        warn(f"the prefix {name_of(upload.source)} lacks a slash, so it also selects {name_of(neighbours.unintended)}")
 
 
 def _next_batch(records: Iterator[KeyValue]) -> list[KeyValue]:

@@ -12,7 +12,7 @@ from functools import partial
 from typing import Any
 
 from twistedkv.console.actions.folders import is_shown
-from twistedkv.console.actions.plans.importing import Upload, read_upload
+from twistedkv.console.actions.plans.importing import Upload, plan_upload
 from twistedkv.console.actions.plans.planning import Past, Planning
 from twistedkv.console.actions.words import words_of
 from twistedkv.console.encoding import bytes_list_of, bytes_of, number_of, objects_of, parameter_of
@@ -63,8 +63,7 @@ def import_file(session: Session, parameters: Mapping[str, Any]) -> Lines:
         target=bytes_of(parameters, "to"),
         nested=parameter_of(parameters, "nested", str, "") or None,
     )
-    batches = read_upload(session, upload, planning.reserve)
-    return planning.lines(Subject(Kind.IMPORT), lambda each: kinds.plan_import(each, batches))
+    return planning.lines(Subject(Kind.IMPORT), lambda each: plan_upload(each, session, upload, planning.reserve))
 
 
 def copy_keys(session: Session, parameters: Mapping[str, Any]) -> Lines:

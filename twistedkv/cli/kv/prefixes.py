@@ -1,0 +1,64 @@
+"""Warnings about a prefix that lacks its final slash. They go to standard error, so the output stays etcdctl's."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import TYPE_CHECKING
+
+import click
+
+from twistedkv.cli.output import quoted
+from twistedkv.client import methods
+from twistedkv.client.transport.retry import is_outage
+from twistedkv.errors import KVError
+from twistedkv.keyspace.prefixes import Neighbours, may_lack_slash, sample_ranges
+from twistedkv.pb import rpc_pb2 as pb
+
+if TYPE_CHECKING:  # slow to import
+    from twistedkv.client.transport.channel import Channel
+
+
+def slash_advice(prefix: bytes, example: bytes | None = None) -> str:
+    """Say that a prefix selects more than its folder. Without an ``example``, it is about keys that may come later."""
+    folder = quoted(prefix + b"/")
+    key = quoted(example or prefix + b"-old/a")
+    return f"The prefix {quoted(prefix)} also selects keys such as {key}. For only that folder, write {folder}."
+
+
+def warn_of_later_keys(prefix: bytes) -> None:
+    """Warn about a prefix that will also apply to keys that do not exist yet."""
+    if may_lack_slash(prefix):
+        click.echo(f"Warning: {slash_advice(prefix)}", err=True)
+
+
+def warn_of_neighbours(neighbours: Neighbours) -> None:
+    """Warn if the prefix has selected a key that is probably not meant."""
+    if neighbours.unintended is not None:
+        click.echo(f"Warning: {slash_advice(neighbours.prefix, neighbours.unintended)}", err=True)
+
+
+def warn_of_joined_names(old: bytes, new: bytes) -> None:
+    """Warn if replacing the prefix ``old`` by ``new`` leaves no separator before the rest of a name."""
+    if may_lack_slash(new) and not may_lack_slash(old):
+        change = f"{quoted(old + b'db/host')} becomes {quoted(new + b'db/host')}"
+        click.echo(f"Warning: A key such as {change}. For a folder, write {quoted(new + b'/')}.", err=True)
+
+
+async def check_prefix(channel: Channel, prefix: bytes, revisions: Iterable[int] = (0,)) -> None:
+    """Warn if the prefix selects a key that is probably not meant, at one of these revisions; 0 is the current one.
+
+    Raises:
+        KVError: the cluster does not answer. A refusal is ignored, because the user may only be allowed to write.
+    """
+    if not may_lack_slash(prefix):
+        return
+    neighbours = Neighbours(prefix)
+    try:
+        for revision in revisions:
+            for start, end in sample_ranges(prefix):
+                request = pb.RangeRequest(key=start, range_end=end, revision=revision, limit=1, keys_only=True)
+                neighbours.add(pair.key for pair in (await channel.unary(methods.RANGE, request)).kvs)
+    except KVError as error:
+        if is_outage(error):
+            raise
+    warn_of_neighbours(neighbours)
