@@ -86,8 +86,9 @@ class Fields:
         return tuple((name, value) for name, _, value in lines)
 
 
-# Part of every response in pieces. Without it, nginx passes nothing on until its buffer is full or the response ends.
-UNBUFFERED: Final = Fields([(b"X-Accel-Buffering", b"no")])
+# Part of every response in pieces. Without it, nginx passes nothing on until its buffer is full or the response ends,
+# and HAProxy holds back the end of each piece that it compresses.
+UNBUFFERED: Final = Fields([(b"X-Accel-Buffering", b"no"), (b"Cache-Control", b"no-transform")])
 
 
 class Answer(NamedTuple):

@@ -361,6 +361,7 @@ class UncommonRequestTests(SynchronousTestCase):
         _, headers, piece = parse(wire.taken())
         self.assertEqual(headers["transfer-encoding"], "chunked")
         self.assertEqual(headers["x-accel-buffering"], "no")  # or nginx would hold the results back
+        self.assertEqual(headers["cache-control"], "no-transform")  # and so would HAProxy with compression
         self.assertEqual(headers["grpc-metadata-content-type"], "application/grpc")
         self.assertEqual(piece, b'1c\r\n{"result":{"created":true}}\n\r\n')
         call.send(rpc_pb2.WatchResponse(watch_id=1).SerializeToString())
