@@ -7,13 +7,12 @@ import io
 from tests.support.commands.changes import ChangeCase
 from twistedkv.cli import session
 from twistedkv.cli.admin import users
-from twistedkv.cli.keyspace import transfer
+from twistedkv.cli.keyspace import mirror, transfer
 from twistedkv.cli.kv import keys
-from twistedkv.cli.quotas import commands as quotas
 
 
 class PrefixTests(ChangeCase):
-    commands = (keys, transfer, quotas)
+    commands = (keys, transfer)
 
     def setUp(self) -> None:
         super().setUp()
@@ -53,9 +52,14 @@ class PrefixTests(ChangeCase):
         self.assertIn("shop-eu/a", self.run_command("revert", "--prefix", "shop", f"--to={past}", "--yes").stderr)
 
     def test_later_keys(self) -> None:
-        """A permission and a quota get the warning before there are any keys."""
+        """A permission gets the warning before there are any keys."""
         self.patch(users, "ask", lambda method, request: method.response())  # this member has no Auth service
-        for command in ("role grant-permission r read --prefix", "quota set --keys=5"):
-            for prefix in ("shop", "shop/", "café", "shop:"):
-                said = self.run_command(*command.split(), prefix).stderr
-                self.assertEqual(f'"{prefix}/"' in said, prefix in ("shop", "café"), (command, prefix))
+        for prefix in ("shop", "shop/", "café", "shop:", ""):
+            said = self.run_command("role", "grant-permission", "r", "read", "--prefix", prefix).stderr
+            self.assertEqual(f'"{prefix}/"' in said, prefix in ("shop", "café"), prefix)
+
+    def test_mirror(self) -> None:
+        self.patch(mirror, "run_connected", lambda work: None)
+        for flags, folder in (("--prefix=a", '"a/"'), ("--prefix=a/ --dest-prefix=b", '"b/"')):
+            self.assertIn(folder, self.run_command("make-mirror", *flags.split(), "127.0.0.1:1").stderr)
+        self.assertEqual(self.run_command("make-mirror", "--prefix=a/", "--dest-prefix=b/", "127.0.0.1:1").stderr, "")

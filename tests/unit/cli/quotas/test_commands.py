@@ -51,6 +51,8 @@ class QuotaCommandTests(MemoryCommandCase):
         for typed, meant in (("t/", '"/t/" has 2'), ("/t/*", '"/t/" has 2'), ("/u/", '"u/" has 1'), ("/t", "1 key")):
             self.assertIn(meant, self.notes(typed, "--keys=5"))
         self.assertEqual(self.notes("/t/", "--keys=2"), "")
+        for typed in ("u", "new"):  # later keys may be outside the folder
+            self.assertIn(f'"{typed}/"', self.notes(typed, "--keys=5"))
         self.assertIn("2 keys", self.notes("/t/", "--keys=1"))
 
     def test_prefix_option(self):
