@@ -23,7 +23,7 @@ from twistedkv.cli.arguments import (
 from twistedkv.cli.command import Command, settings
 from twistedkv.cli.completion import complete_key
 from twistedkv.cli.failures import CommandError, SignalError, Status, as_command_error
-from twistedkv.cli.kv.prefixes import check_prefix, warn_of_neighbours
+from twistedkv.cli.kv.prefixes import check_prefix
 from twistedkv.cli.options import complete_words
 from twistedkv.cli.output import show_response
 from twistedkv.cli.session import ask, ask_first_server, run_connected
@@ -32,7 +32,7 @@ from twistedkv.client.transport.retry import is_transient
 from twistedkv.errors import Code, CompactedError, KVError, RateLimitedError
 from twistedkv.gocompat.durations import parse_duration_s
 from twistedkv.gocompat.words import parse_int
-from twistedkv.keyspace.prefixes import Neighbours, may_lack_slash
+from twistedkv.keyspace.prefixes import may_lack_slash
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.keys import FROM_KEY, prefix_end, prefix_range
 from twistedkv.pb.methods import Method, Q, R
@@ -141,19 +141,17 @@ def get(
     if at is not None and request.revision:
         raise _exclusive("--rev", "--at")
     response = None
-    if at is None and not stream:
+    prefix = os.fsencode(arguments[0]) if selection["prefix"] else b""
+    unseen = prefix if print_value_only or count_only else b""  # otherwise the output shows what it selects
+    if at is None and not stream and not may_lack_slash(unseen):
         with suppress(CompactedError):  # _get repeats the request and explains the error
             response = ask_first_server(methods.RANGE, request)
     if response is None:
-        response = run_connected(lambda channel: _get(channel, request, at, stream))
+        response = run_connected(lambda channel: _get(channel, request, at, stream, unseen))
     if count_only and settings().write_out != "fields":
         raise CommandError("--count-only is only for `--write-out=fields`", Status.BAD_ARGUMENTS)
     if print_value_only and settings().write_out != "simple":
         raise CommandError("print-value-only is only for `--write-out=simple`", Status.BAD_ARGUMENTS)
-    if selection["prefix"] and print_value_only:  # otherwise the user sees the keys
-        neighbours = Neighbours(os.fsencode(arguments[0]))
-        neighbours.add(pair.key for pair in response.kvs)
-        warn_of_neighbours(neighbours)
     show_response(response, print_value_only)
 
 
@@ -322,12 +320,15 @@ def _exclusive(one: str, other: str) -> CommandError:
     return CommandError(text, Status.BAD_ARGUMENTS)
 
 
-async def _get(channel: Channel, request: pb.RangeRequest, at: str | None, stream: bool) -> pb.RangeResponse:
-    """Get a range, as of a time unless that is None."""
+async def _get(
+    channel: Channel, request: pb.RangeRequest, at: str | None, stream: bool, prefix: bytes
+) -> pb.RangeResponse:
+    """Get a range, as of a time unless that is None. Warn if ``prefix`` seems to lack its slash."""
     from twistedkv.cli.keyspace.revisions import compaction_error, parse_past_time, resolve_point  # imports Twisted
 
     if at is not None:
         request.revision = await resolve_point(channel, parse_past_time(at, "; for a revision, use --rev"))
+    await check_prefix(channel, prefix, (request.revision,))
     try:
         return await (_get_stream(channel, request) if stream else channel.unary(methods.RANGE, request))
     except CompactedError:

@@ -28,6 +28,7 @@ class PrefixTests(ChangeCase):
         for command in (
             "del --prefix",
             "get --print-value-only --prefix",
+            "get --count-only -w fields --prefix",
             "export",
             "revert --to=2 --dry-run --prefix",
         ):
