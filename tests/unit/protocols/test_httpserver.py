@@ -54,6 +54,13 @@ class RequestTests(SynchronousTestCase):
         )
         self.assertEqual(body, b'{"header":{"revision":"1"},"prev_kv":{"value":"YmFy"}}')
 
+    def test_empty_lines(self) -> None:
+        """They are ignored before a request, wherever the data is split."""
+        whole, data = Wire().send(PUT + PUT), b"\r\n" + PUT + b"\r\n\r\n\n" + PUT + b"\r\n"
+        for cut in range(1, len(data)):
+            wire = Wire()
+            self.assertEqual(wire.send(data[:cut]) + wire.send(data[cut:]), whole, cut)
+
     def test_requests_split_once(self) -> None:
         """Two pipelined requests are answered correctly, wherever their data is split."""
         whole = Wire().send(PUT + PUT)
@@ -354,6 +361,7 @@ class UncommonRequestTests(SynchronousTestCase):
         _, headers, piece = parse(wire.taken())
         self.assertEqual(headers["transfer-encoding"], "chunked")
         self.assertEqual(headers["x-accel-buffering"], "no")  # or nginx would hold the results back
+        self.assertEqual(headers["cache-control"], "no-transform")  # and so would HAProxy with compression
         self.assertEqual(headers["grpc-metadata-content-type"], "application/grpc")
         self.assertEqual(piece, b'1c\r\n{"result":{"created":true}}\n\r\n')
         call.send(rpc_pb2.WatchResponse(watch_id=1).SerializeToString())
