@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import base64
+import io
 import json
 import os
 import subprocess
+from contextlib import redirect_stderr
 from pathlib import Path
 
 import yaml
@@ -50,6 +52,15 @@ class _Case(SynchronousTestCase):
 
 
 class TemplateTests(_Case):
+    def test_prefix_without_its_slash(self) -> None:
+        """There is one warning, however often the template is rendered."""
+        self.keys |= {b"shop/a": b"1", b"shop-eu/a": b"2"}
+        with redirect_stderr(io.StringIO()) as said:
+            for prefix in ("shop/", "shop", "shop"):
+                self.render(f'{{{{ keys("{prefix}") | length }}}}')
+        (line,) = said.getvalue().splitlines()
+        self.assertIn("shop-eu/a", line)
+
     def test_functions(self) -> None:
         """A template gets keys, defaults, prefixes and instances, without the malformed ones."""
         source = """[{{ key("s/a") }}, {{ key("none", 7) }}, {{ keys("s/") | json }},

@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Sequence
+from functools import lru_cache
 from typing import Final
 
 from twistedkv.cli.failures import CommandError
-from twistedkv.cli.services.following import text_of
+from twistedkv.cli.kv.prefixes import slash_advice
+from twistedkv.cli.services.following import say, text_of
 from twistedkv.cli.services.templates.filters import value_of
 from twistedkv.cli.terminal import printable
 from twistedkv.client.kv.instances import Instance, is_service_name
+from twistedkv.keyspace.prefixes import Neighbours
 
 Read = Callable[[bytes, bool], dict[bytes, bytes]]  # see Reading.read; blocks
 Find = Callable[[str], Sequence[Instance]]  # the passing instances of a service, or of all if it is empty; blocks
@@ -47,6 +50,10 @@ class Functions:
         """The values of all keys with a prefix, by their names without it."""
         start = str(prefix).encode()
         found = self._read(start, True)
+        neighbours = Neighbours(start)
+        neighbours.add(found)
+        if neighbours.unintended is not None:
+            _warn_once(slash_advice(start, neighbours.unintended))
         return {text_of(key, key[len(start) :]): self._value(key, value) for key, value in found.items()}
 
     def service(self, name: str, tag: str = "") -> list[Instance]:
@@ -88,6 +95,12 @@ class Functions:
         if isinstance(value, str):
             self.values.add(value)
         return value
+
+
+@lru_cache(maxsize=64)
+def _warn_once(text: str) -> None:
+    """With ``--watch``, a template is rendered again at each change."""
+    say(f"Warning: {text}")
 
 
 def _name(name: object) -> str:
