@@ -181,6 +181,26 @@ class WALContract(_Base):
                 self.assertEqual(self.crash().entries, entries(index + 7, 6, term=2, size=500))
                 wal.close()
 
+    def test_replaced_entries_keep_no_segment(self) -> None:
+        """Repeated snapshots of a log that a new leader has shortened delete its old segments, and add no more."""
+        for restarts in (False, True):
+            with self.subTest(restarts=restarts):
+                wal = self.create()
+                fill(wal, 1, 20)
+                wal.append(None, entries(3, 1, term=2))
+                for _ in range(2):
+                    wal.save_snapshot(SnapshotMeta(3, 2))
+                if restarts:
+                    wal.close()
+                    wal, _ = self.open()
+                self.assertGreater(wal.release(3), 0)
+                for _ in range(3):
+                    wal.save_snapshot(SnapshotMeta(3, 2))
+                    self.assertEqual(wal.release(3), 0)
+                wal.append(None, entries(4, 1, term=2))
+                self.assertEqual(self.crash().entries, entries(4, 1, term=2))
+                wal.close()
+
     def test_older_snapshot_is_refused(self) -> None:
         """A snapshot older than the last one is rejected."""
         wal = self.create()

@@ -159,8 +159,12 @@ class KeyChanger(PeriodicTask, Collector):
     async def _drop_old_log(self) -> None:
         """Delete the segments of the WAL that have a former key or none, as soon as the database has their entries."""
         await self.wal_writer.run(lambda wal: wal.retire_segments())
-        while self.wal_writer.wal.has_retired_segments:
-            await self.wal_compactor.truncate(self.applier.describe())
+        wal = self.wal_writer.wal
+        last_retired = wal.last_index
+        while wal.has_retired_segments:
+            # Each attempt writes to the WAL, and without a quorum, the entries may not be applied for a long time.
+            if self.applier.applied_index >= min(last_retired, wal.last_index):
+                await self.wal_compactor.truncate(self.applier.describe())
             await deferLater(self.clock, WAIT_S)
 
     async def _erase(self) -> None:

@@ -11,6 +11,8 @@ import sys
 from abc import ABC, abstractmethod
 from bisect import bisect_right
 from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import TypeVar
 
 from twistedkv.raft.messages import Entry, HardState, SnapshotMeta
 from twistedkv.storage.backend import BackendError
@@ -34,6 +36,26 @@ class DiskFullError(WALUnavailableError):
 
 class WALFailedError(WALError):
     """A write failed and the stored state is unknown. The WAL must be reopened."""
+
+
+@dataclass(slots=True, kw_only=True)
+class Segment:
+    """A part of a WAL that is deleted as a whole."""
+
+    highest_index: int = 0  # of its entries, except those replaced before the last segment began; 0 if it has none
+
+
+_SegmentT = TypeVar("_SegmentT", bound=Segment)
+
+
+def add_segment(segments: list[_SegmentT], segment: _SegmentT, last_index: int) -> None:
+    """Append a segment that began when the WAL ended at ``last_index``.
+
+    Entries above that index were replaced, so they are no reason to keep an earlier segment.
+    """
+    for earlier in segments:
+        earlier.highest_index = min(earlier.highest_index, last_index)
+    segments.append(segment)
 
 
 class WALStorage(ABC):

@@ -35,7 +35,7 @@ from twisted.logger import Logger
 
 from twistedkv.privatefiles import make_directory
 from twistedkv.storage.keyring import Keyring
-from twistedkv.storage.wal.base import DiskFullError, DurableWAL, WALFailedError
+from twistedkv.storage.wal.base import DiskFullError, DurableWAL, Segment, WALFailedError, add_segment
 from twistedkv.storage.wal.disk import CHECK_THE_DISK, Disk, drop_cache, read_written
 from twistedkv.storage.wal.format import (
     ALIGNMENT,
@@ -78,9 +78,8 @@ class DamagedEndError(WALError):
 
 
 @dataclass(slots=True)
-class _Segment:
+class _Segment(Segment):
     name: SegmentName
-    highest_index: int  # of its entries; 0 if it has none
 
 
 class WAL(DurableWAL):
@@ -310,7 +309,7 @@ class WAL(DurableWAL):
         self._fd, self._seed, self._chain = fd, seed, chain
         self._offset = self._zeroed = used
         self._limit = size
-        self._segments.append(_Segment(name, 0))
+        add_segment(self._segments, _Segment(name), self._last_index)
         self.bytes_written += used
 
     def _recover(self, skip_damaged_end: bool) -> Recovered:
@@ -340,7 +339,9 @@ class WAL(DurableWAL):
         recovered.written_s = path.stat().st_mtime
         self._key_ids = recovery.contents.key_ids
         self._resume(recovered, recovery.contents.last_index)
-        self._segments = [_Segment(end.name, end.highest_index) for end in recovery.ends]
+        for each in recovery.ends:
+            segment = _Segment(each.name, highest_index=each.highest_index)
+            add_segment(self._segments, segment, each.name.first_index - 1)
         self._open_end(end)
         self._end_segment_if_replaced()
         return recovered

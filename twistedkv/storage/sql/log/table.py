@@ -28,7 +28,7 @@ from twistedkv.storage.sql.log.dialect import LogDialect
 from twistedkv.storage.sql.log.rows import WALRow, replay
 from twistedkv.storage.sql.log.session import WALSession
 from twistedkv.storage.sql.schema import buckets, has_schema, raft_log, raft_log_owner
-from twistedkv.storage.wal.base import DiskFullError, DurableWAL, WALLocation, WALUnavailableError
+from twistedkv.storage.wal.base import DiskFullError, DurableWAL, Segment, WALLocation, WALUnavailableError, add_segment
 from twistedkv.storage.wal.format import (
     RecordType,
     Recovered,
@@ -55,11 +55,10 @@ class WALLostError(MustStopError):
 
 
 @dataclass(slots=True)
-class _Segment:
+class _Segment(Segment):
     """Consecutive rows, the first of which is a prologue."""
 
     first: int  # number of its first row
-    highest_index: int = 0
     size_bytes: int = 0
 
 
@@ -178,7 +177,7 @@ class WALTable(DurableWAL):
         contents = WALContents(self._keyring)
         for row, highest in replay(database.wal_rows(connection), self._name, contents):
             if row.kind == RecordType.PROLOGUE:
-                self._segments.append(_Segment(row.number))
+                add_segment(self._segments, _Segment(row.number), row.last_index)
             else:
                 segment = self._segments[-1]
                 segment.highest_index = max(segment.highest_index, highest)
@@ -237,7 +236,7 @@ class WALTable(DurableWAL):
                 session.insert(rows[0])
             else:
                 session.execute(insert(raft_log).values([row._asdict() for row in rows]))
-                self._segments.append(segment)
+                add_segment(self._segments, segment, self._last_index)
         segment.highest_index = max(segment.highest_index, highest)
         segment.size_bytes += len(payload)
         self._keep(rows)
