@@ -118,7 +118,7 @@ class _Level(NamedTuple):
     def read_old(self, store: Store, revision: int) -> Steps[_Found]:
         """Read some of the entries of an old revision: from the index if they are the same there."""
         deletions, last = store.deletions, last_of(revision)
-        if revision >= deletions.complete_after and not deletions.since(revision, self.start, self.end):
+        if revision >= deletions.complete_after and not any(deletions.since(revision, self.start, self.end)):
             found = self.read(store.index.span)
             if all(entry.chunk.numbers[entry.at * WIDTH + REVISION] <= last for entry in found.entries):
                 yield

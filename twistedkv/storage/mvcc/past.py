@@ -10,8 +10,9 @@ from __future__ import annotations
 from array import array
 from bisect import bisect_left
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from heapq import heapify, heappop, heappush
+from itertools import islice
 from typing import Any, Final, NamedTuple
 
 from twistedkv.slices import SliceSize, Steps
@@ -26,6 +27,7 @@ DELETED_RUNS = 10_000  # a read examines all that are newer than its revision, i
 _MEASURED_KEYS: Final = 2_000  # of a delete; the size of further ones is estimated, so that it remains a short step
 _SAMPLED_KEYS: Final = 16  # of a run, for that estimate
 _FREED_KEYS: Final = 16  # a longer run is freed later
+_RUNS_PER_KEY: Final = 2  # of a page; merging more runs takes longer than reading the page from the database
 
 
 class _Run(NamedTuple):
@@ -86,19 +88,19 @@ class Deletions:
             if len(run.keys) > _FREED_KEYS:
                 self._trash.append(run)
 
-    def since(self, revision: int, key: bytes, range_end: bytes) -> list[_Run]:
-        """The runs after a revision that may have keys in a range."""
-        found = []
+    def since(self, revision: int, key: bytes, range_end: bytes) -> Iterator[_Run]:
+        """The runs after a revision that may have keys in a range, newest first."""
         for run in reversed(self._runs):
             if run.revision <= revision:
                 break
             if run.overlaps(key, range_end):
-                found.append(run)
-        return found
+                yield run
 
     def extent(self, revision: int, key: bytes, range_end: bytes, limit: int) -> Extent:
         """Like :meth:`KeyIndex.extent`, for the keys that a read of this revision may take from here."""
-        runs = self.since(revision, key, range_end) if revision >= self.complete_after else []
+        if revision < self.complete_after:
+            return Extent(0, 0, 0)
+        runs = list(islice(self.since(revision, key, range_end), limit if limit > 0 else None))
         keys, key_bytes = sum(len(run.keys) for run in runs), sum(run.key_bytes for run in runs)
         return Extent(limit, key_bytes * limit // keys, 0) if 0 < limit < keys else Extent(keys, key_bytes, 0)
 
@@ -121,12 +123,21 @@ def old_keys(
         return found, len(found)
     if wanted.range_end != FROM_KEY and wanted.range_end <= wanted.key:
         return [], 0
-    if wanted.revision < deletions.complete_after:
+    if wanted.revision < deletions.complete_after or _has_many_runs(wanted, index, deletions):
         return (yield from keys_at(wanted, size))
     chunks, total = yield from _existing(wanted, index, newest, deletions, size)
     for chunk in chunks:
         yield from rewind(chunk, wanted.revision)
     return chunks, total
+
+
+def _has_many_runs(wanted: OldRange, index: KeyIndex, deletions: Deletions) -> bool:
+    """Whether a page that needs no count would have to merge many more runs than it has keys."""
+    if wanted.total is None or wanted.limit <= 0:
+        return False
+    live = index.span(wanted.key, wanted.range_end, wanted.limit)
+    end = live[-1].keys[-1] + b"\0" if length(live) == wanted.limit else wanted.range_end
+    return any(islice(deletions.since(wanted.revision, wanted.key, end), _RUNS_PER_KEY * wanted.limit, None))
 
 
 def _existing(

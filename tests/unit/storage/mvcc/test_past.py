@@ -16,6 +16,7 @@ from tests.support.examples import examples
 from tests.support.kvmodel import Model
 from tests.support.requests import Request, next_page
 from tests.support.steps import TINY, answered, finished
+from tests.support.work import LineCounter
 from tests.unit.storage.world import LEASES, World, answer_of, outcome
 from twistedkv.pb.rpc_pb2 import (
     CompactionRequest,
@@ -155,6 +156,26 @@ class CostTests(PastCase):
         self.send(PutRequest(key=key_of(90)))
         self.delete(120, 125)
         self.assertEqual(self.work_of(self.whole(limit=100)), 2 * 2 + 5)
+
+    @needs_plain_build
+    def test_page_among_many_deletions(self) -> None:
+        """A later page takes no longer if ten times as many keys after it were deleted one by one."""
+
+        def lines_of_second_page() -> int:
+            first = self.whole(limit=5)
+            second = next_page(first, RangeResponse.FromString(self.send(first)))
+            self.send(second)
+            with LineCounter() as counter:
+                at_once(bytes_to_read(self.store, [second]))
+                self.world.send(second)
+            return counter.lines
+
+        for number in range(KEYS // 10):
+            self.delete(number, number + 1)
+        before = lines_of_second_page()
+        for number in range(KEYS // 10, KEYS):
+            self.delete(number, number + 1)
+        self.assertLess(lines_of_second_page(), 1.2 * before)
 
     def test_a_transaction_with_many_empty_ranges(self) -> None:
         """Each of them searches all deletions, so each is a slice of its own."""
