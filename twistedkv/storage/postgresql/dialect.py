@@ -22,7 +22,9 @@ from sqlalchemy import (
     ColumnElement,
     Connection,
     Engine,
+    FromClause,
     Index,
+    Join,
     LargeBinary,
     Select,
     Table,
@@ -35,6 +37,7 @@ from sqlalchemy import (
     inspect,
     literal_column,
     select,
+    true,
 )
 from sqlalchemy.dialects.postgresql import dialect
 from sqlalchemy.exc import DBAPIError, OperationalError, SQLAlchemyError
@@ -117,6 +120,7 @@ SERVER_SETTINGS = {
 }
 # In the session that writes the state, every query is meant to follow an index, whatever the statistics say. Otherwise
 # the plan for a part of a table, above all one that was prepared without the parameters, could read the whole table.
+# Nor do its queries have a join for the planner to choose, which could be a nested loop over all pairs of rows.
 _FOLLOW_INDEXES = "; ".join(f"SET enable_{way} = off" for way in ("seqscan", "bitmapscan", "hashjoin", "mergejoin"))
 
 # A process that takes over the WAL ends the session that writes the state; see twistedkv.storage.sql.log.session.
@@ -365,6 +369,13 @@ class PostgreSQL(SeekingDialect):
 
     def among(self, number: ColumnElement[int], joined: ColumnElement[str]) -> ColumnElement[bool]:
         return number == any_(_array(joined))
+
+    def join_by_index(self, outer: FromClause, table: FromClause, condition: ColumnElement[bool]) -> Join:
+        found = select(table).where(condition).correlate(outer).offset(constant(0))  # or it would become a plain join
+        return outer.outerjoin(found.lateral(), true())
+
+    def one_of(self, value: ColumnElement[bytes], query: Select[bytes]) -> ColumnElement[bool]:
+        return value == any_(func.array(query.scalar_subquery()))  # IN would become a join
 
     def parts(self, key: ColumnElement[bytes]) -> tuple[ColumnElement[bytes], ...]:
         return head(key), key

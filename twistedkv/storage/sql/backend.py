@@ -52,7 +52,7 @@ from twistedkv.storage.sql.checks.records import read_records
 from twistedkv.storage.sql.checks.rows import Gaps, add_checksums, check_entries, check_exist, check_previous, unchecked
 from twistedkv.storage.sql.checks.tables import recreate_tables
 from twistedkv.storage.sql.commits import MARK, Commits, DatabaseChangedError
-from twistedkv.storage.sql.dialect import NO_LIMIT, Dialect, disconnect
+from twistedkv.storage.sql.dialect import NO_LIMIT, Dialect, disconnect, highest
 from twistedkv.storage.sql.log.dialect import LogDialect
 from twistedkv.storage.sql.log.table import WALDatabase
 from twistedkv.storage.sql.longkeys import restore
@@ -414,7 +414,7 @@ class SQLBackend:
         return bool(found)
 
     def _find_ends(self, connection: Connection) -> None:
-        self._newest = connection.execute(select(func.max(revisions.c.revision))).scalar() or 0
+        self._newest = connection.execute(highest(revisions.c.revision)).scalar() or 0
         # Compaction may have deleted the last indexed rows, so this may be too low; but no row after it is indexed.
         self._indexed = connection.execute(self._queries.newest_indexed).scalar() or 0
         behind = select(func.count()).where(revisions.c.revision > self._indexed)

@@ -44,7 +44,9 @@ from sqlalchemy import (
     ColumnElement,
     Connection,
     Engine,
+    FromClause,
     Integer,
+    Join,
     NullPool,
     Select,
     Table,
@@ -96,6 +98,16 @@ def disconnect(connection: Connection) -> None:
 def constant(number: int) -> ColumnElement[int]:
     """A number in the text of a statement, where the planner sees it, and where it costs nothing at each execution."""
     return literal_column(str(number), Integer)
+
+
+def lowest(column: ColumnElement[int]) -> Select[int]:
+    """A query for the minimum of an indexed column. With wrong statistics, PostgreSQL's ``min()`` reads all rows."""
+    return select(column).order_by(column).limit(1)
+
+
+def highest(column: ColumnElement[int]) -> Select[int]:
+    """Like :func:`lowest`, for the maximum."""
+    return select(column).order_by(column.desc()).limit(1)
 
 
 class Dialect(ABC):
@@ -520,6 +532,14 @@ class SeekingDialect(DirectDialect):
     def among(self, number: ColumnElement[int], joined: ColumnElement[str]) -> ColumnElement[bool]:
         """Whether ``number`` is one of the :meth:`numbers`, using its index."""
         return number.in_(self.numbers(joined))
+
+    def join_by_index(self, outer: FromClause, table: FromClause, condition: ColumnElement[bool]) -> Join:
+        """A left join that does one index lookup in ``table`` for each outer row. Its ``right`` has the columns."""
+        return outer.outerjoin(table, condition)
+
+    def one_of(self, value: ColumnElement[bytes], query: Select[bytes]) -> ColumnElement[bool]:
+        """Whether ``value`` is in the result of ``query``, using the index of ``value``."""
+        return value.in_(query)
 
     def parts(self, key: ColumnElement[bytes]) -> tuple[ColumnElement[bytes], ...]:
         """Expressions to compare instead of ``key``, so that the database uses its index; equal if the keys are.

@@ -6,14 +6,14 @@ from itertools import starmap
 from operator import ne
 from typing import NamedTuple
 
-from sqlalchemy import Connection, LargeBinary, Table, column, exists, func, inspect, not_, or_, select, table
+from sqlalchemy import ColumnElement, Connection, LargeBinary, Table, column, func, inspect, not_, or_, select, table
 
 from twistedkv.storage.backend import BackendError, Bucket, RevisionRow, RevisionTime
 from twistedkv.storage.keyring import Keyring
 from twistedkv.storage.paging import PAGE_BYTES, Page
 from twistedkv.storage.sql.checks.records import SUMS, read_records
 from twistedkv.storage.sql.commits import MARK
-from twistedkv.storage.sql.dialect import NO_LIMIT, Dialect
+from twistedkv.storage.sql.dialect import NO_LIMIT, Dialect, constant
 from twistedkv.storage.sql.longkeys import restore
 from twistedkv.storage.sql.queries.sets import queries_of
 from twistedkv.storage.sql.schema import (
@@ -148,7 +148,7 @@ class SQLReader:
     def index_gaps(self) -> IndexGaps:
         """Compare ``key_revisions`` with the rows. Rows after its last entry do not count, because it may lag."""
         revision, indexed = revisions.c.revision, key_revisions.c.revision
-        same = exists().where(self._dialect.equal(key_revisions.c.key, revisions.c.key), indexed == revision)
+        same = _has_row(self._dialect.equal(key_revisions.c.key, revisions.c.key), indexed == revision)
         last = select(func.max(indexed)).scalar_subquery()
         missing = select(func.count(), func.min(revision)).where(revision <= last, not_(same))
         surplus = select(func.count()).select_from(key_revisions).where(not_(same))
@@ -163,7 +163,7 @@ class SQLReader:
         end = None if self.version >= _CHECKSUMS_VERSION else -1  # without the checksum
         differs = or_(*map(ne, entry[2:end], entries_of_rows.selected_columns[2:end]))
         is_same = self._dialect.indexed(revisions.c.key) == entry.key
-        row = exists().where(revisions.c.revision == entry.revision, is_same, differs)
+        row = _has_row(revisions.c.revision == entry.revision, is_same, differs)
         return self._connection.execute(select(func.count()).select_from(key_revisions).where(row)).scalar_one()
 
     def _has_rows(self, stored: Table) -> bool:
@@ -171,3 +171,8 @@ class SQLReader:
 
     def _table_of(self, bucket: Bucket) -> str:
         return buckets[bucket].name if self.version >= 3 else bucket.value
+
+
+def _has_row(*conditions: ColumnElement[bool]) -> ColumnElement[bool]:
+    """Like EXISTS, which with wrong statistics becomes a join that compares all pairs of rows."""
+    return select(constant(1)).where(*conditions).limit(1).scalar_subquery().is_not(None)

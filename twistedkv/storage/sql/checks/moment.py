@@ -14,6 +14,7 @@ from sqlalchemy import BigInteger, Connection, ScalarSelect, bindparam, case, fu
 from twistedkv.storage.backend import MAX_MAIN, Bucket, last_of, main_of, pack
 from twistedkv.storage.mvcc.moment import MixedStateError, check_end
 from twistedkv.storage.mvcc.store import META_COMPACTED, META_REVISION
+from twistedkv.storage.sql.dialect import highest, lowest
 from twistedkv.storage.sql.schema import buckets, key_revisions, revision_times, revisions
 
 COUNTED_REVISIONS: Final = 100_000  # per query, so that none runs into a time limit
@@ -29,15 +30,15 @@ def _record(name: bytes) -> ScalarSelect[bytes]:
 _ENDS: Final = select(
     _record(META_REVISION).label("recorded"),
     _record(META_COMPACTED).label("compacted"),
-    select(func.max(_revision)).scalar_subquery().label("last_row"),
-    select(func.max(revision_times.c.revision)).scalar_subquery().label("last_time"),
+    highest(_revision).scalar_subquery().label("last_row"),
+    highest(revision_times.c.revision).scalar_subquery().label("last_time"),
 )
 
 _first, _last, _indexed, _border = (
     bindparam(name, type_=BigInteger) for name in ("first", "last", "indexed", "border")
 )
 _begins_revision = _revision % literal_column(str(pack(1)), BigInteger) == 0
-_NEXT_ROW: Final = select(func.min(_revision)).where(_revision > _last)
+_NEXT_ROW: Final = lowest(_revision).where(_revision > _last)
 _COUNTS: Final = select(
     func.count(case((_revision <= _indexed, _revision))).label("indexed_rows"),
     func.count(case(((_revision > _border) & _begins_revision, _revision))).label("later_revisions"),

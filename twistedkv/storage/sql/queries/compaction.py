@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from sqlalchemy import BigInteger, Connection, Text, and_, bindparam, case, delete, func, or_, select, tuple_
+from sqlalchemy import BigInteger, Connection, Text, and_, bindparam, case, delete, func, or_, select
 
 from twistedkv.storage.backend import DamagedError
 from twistedkv.storage.sql.dialect import SeekingDialect, constant
@@ -56,8 +56,9 @@ class Compaction:
         dropped = and_(examined, revision.not_in(kept))
         # If any row of a key is dropped, its oldest one is. So the other rows need not be read for their keys.
         one_of_each_key = and_(dialect.among(revision, bindparam("oldest", type_=Text)), revision.not_in(kept))
+        heads = select(dialect.parts(revisions.c.key)[0]).where(one_of_each_key)
         self._unindex = delete(key_revisions).where(
-            tuple_(*dialect.parts(entry.key)).in_(select(*dialect.parts(revisions.c.key)).where(one_of_each_key)),
+            dialect.one_of(dialect.parts(entry.key)[0], heads),
             entry.revision > after,
             entry.revision <= stop,
             entry.revision.not_in(kept),

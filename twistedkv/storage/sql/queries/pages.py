@@ -39,7 +39,7 @@ from sqlalchemy import (
 from twistedkv.storage.backend import FROM_KEY, DamagedError
 from twistedkv.storage.checksums import verified_entries, verify_entries
 from twistedkv.storage.paging import KeyColumns
-from twistedkv.storage.sql.dialect import NO_LIMIT, Query, SeekingDialect, constant
+from twistedkv.storage.sql.dialect import NO_LIMIT, Query, SeekingDialect, constant, highest
 from twistedkv.storage.sql.schema import DELETED, key_revisions
 
 SAMPLE_ENTRIES = 128
@@ -232,13 +232,10 @@ class _Queries:
         following = select(first_head(head(_key) > heads.c.head), heads.c.number + constant(1))
         heads = heads.union_all(following.where(is_key(heads.c.head), heads.c.number < _limit))
         entry = key_revisions.alias("entry")
-        newest = select(func.max(_revision)).where(head(_key) == heads.c.head, _revision <= _last).correlate(heads)
+        newest = highest(_revision).where(head(_key) == heads.c.head, _revision <= _last).correlate(heads)
         is_newest = and_(head(entry.c.key) == heads.c.head, entry.c.revision == newest.scalar_subquery())
-        self.seek = (
-            select(heads.c.head, *entry.c[_NAMES])
-            .select_from(heads.outerjoin(entry, is_newest))
-            .where(is_key(heads.c.head))
-        )
+        found = dialect.join_by_index(heads, entry, is_newest)
+        self.seek = select(heads.c.head, *found.right.c[_NAMES]).select_from(found).where(is_key(heads.c.head))
 
 
 def after_prefix(prefix: bytes) -> bytes | None:

@@ -8,6 +8,7 @@ Each class has the methods of its namesake without "Plain". Keys in ``key_revisi
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import cache
 from itertools import pairwise
@@ -390,7 +391,10 @@ class PlainRevisionTimes(RevisionTimes):
         (begin,) = _time_before.run(connection, [(first,)])
         (end,) = _time_after.run(connection, [(last,)])
         spans = list(pairwise(time.revision for time in self.scan(connection, begin or 0, end or last, NO_LIMIT)))
-        rows = _next_row.run(connection, [(pack(main),) for main, _ in spans])
-        unused = [main for (main, stop), row in zip(spans, rows, strict=True) if row is None or row >= pack(stop)]
+        # A lookup for each time would visit all rows after it that this transaction has deleted.
+        between = select(_row.revision).where(_row.revision >= pack(first + 1), _row.revision < pack(last))
+        around = _next_row.run(connection, [(pack(begin or 0),), (pack(last),)])
+        rows = sorted([*connection.scalars(between), *(row for row in around if row is not None)])
+        unused = [main for main, stop in spans if bisect_left(rows, pack(main)) == bisect_left(rows, pack(stop))]
         for some in in_slices(unused, ROWS_PER_SELECT):
             connection.execute(delete(revision_times).where(_time.revision.in_(some)))

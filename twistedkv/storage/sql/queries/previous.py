@@ -9,7 +9,7 @@ from sqlalchemy import BigInteger, Connection, bindparam, func, literal_column, 
 from twistedkv.slices import in_slices
 from twistedkv.storage.backend import pack
 from twistedkv.storage.previous import PreviousRow
-from twistedkv.storage.sql.dialect import SeekingDialect
+from twistedkv.storage.sql.dialect import SeekingDialect, constant
 from twistedkv.storage.sql.schema import key_revisions, revisions
 
 _REVISIONS_PER_SELECT = 500  # SQLite before 3.32 allowed 999 parameters
@@ -30,11 +30,13 @@ class PreviousRows:
         )
         length = func.length(old.value)
         is_put = or_(length > 0, not_(old.tombstone))  # SQLite would visit all pages of the value to read tombstone
-        self._query = (
-            select(later.c.revision, old.revision, length)
-            .join_from(later, revisions, old.revision == newest_before.scalar_subquery())
-            .where(later.c.revision.in_(bindparam("wanted", expanding=True)), is_put)
+        pairs = (
+            select(later.c.revision, newest_before.scalar_subquery().label("previous"))
+            .where(later.c.revision.in_(bindparam("wanted", expanding=True)))
+            .offset(constant(0))  # keeps the database from copying newest_before to each place that uses it
+            .subquery()
         )
+        self._query = select(pairs, select(length).where(old.revision == pairs.c.previous, is_put).scalar_subquery())
 
     def find(self, connection: Connection, wanted: Sequence[int]) -> dict[int, PreviousRow]:
         """See :func:`~twistedkv.storage.previous.previous_rows`."""
@@ -42,4 +44,5 @@ class PreviousRows:
             later: PreviousRow(revision, value_bytes)
             for some in in_slices(wanted, _REVISIONS_PER_SELECT)
             for later, revision, value_bytes in connection.execute(self._query, {"wanted": some}).cursor.fetchall()
+            if value_bytes is not None
         }

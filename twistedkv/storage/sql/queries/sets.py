@@ -9,7 +9,7 @@ from functools import cached_property
 
 from sqlalchemy import Select, select
 
-from twistedkv.storage.sql.dialect import Dialect, SeekingDialect
+from twistedkv.storage.sql.dialect import Dialect, SeekingDialect, highest
 from twistedkv.storage.sql.queries.compaction import Compaction
 from twistedkv.storage.sql.queries.pages import KeyPages
 from twistedkv.storage.sql.queries.plain import (
@@ -58,9 +58,7 @@ class PlainQueries:
 
     @cached_property
     def newest_indexed(self) -> Select[int]:
-        """Finds the last revision in ``key_revisions``. Asking for the maximum would read the whole table."""
-        # Not EXISTS, which the database may turn into a join that reads all entries.
-        return _newest_row().where(_entry_of_row(self._dialect).scalar_subquery().is_not(None))
+        return _newest_indexed(self._dialect)
 
 
 class SeekingQueries:
@@ -92,7 +90,7 @@ class SeekingQueries:
 
     @cached_property
     def newest_indexed(self) -> Select[int]:
-        return _newest_row().where(_entry_of_row(self._dialect).exists())
+        return _newest_indexed(self._dialect)
 
 
 def queries_of(dialect: Dialect, version: int = VERSION) -> PlainQueries | SeekingQueries:
@@ -105,10 +103,9 @@ def queries_of(dialect: Dialect, version: int = VERSION) -> PlainQueries | Seeki
     return PlainQueries(dialect, version)
 
 
-def _newest_row() -> Select[int]:
-    return select(revisions.c.revision).order_by(revisions.c.revision.desc()).limit(1)
-
-
-def _entry_of_row(dialect: Dialect) -> Select[int]:
+def _newest_indexed(dialect: Dialect) -> Select[int]:
+    """Finds the last revision in ``key_revisions``. Asking for the maximum would read the whole table."""
     entry, row = key_revisions.c, revisions.c
-    return select(entry.revision).where(dialect.equal(entry.key, row.key), entry.revision == row.revision)
+    of_row = select(entry.revision).where(dialect.equal(entry.key, row.key), entry.revision == row.revision).limit(1)
+    # Not EXISTS, which the database may turn into a join that reads all entries.
+    return highest(row.revision).where(of_row.scalar_subquery().is_not(None))

@@ -19,6 +19,7 @@ from sqlalchemy import (
 )
 
 from twistedkv.storage.backend import RevisionTime, pack
+from twistedkv.storage.sql.dialect import highest, lowest
 from twistedkv.storage.sql.schema import revision_times, revisions
 
 NUMBERS_PER_SELECT = 50  # revisions or seconds; each query has a fixed cost, above all on a database server
@@ -39,13 +40,14 @@ class RevisionTimes:
         self._seconds = select(_number, _second_of_revision())
         self._first_after = select(_number, _first_revision_after())
 
-        # Subqueries with min() use the primary keys; NOT EXISTS could become a join that reads all rows.
+        # These subqueries use the primary keys; NOT EXISTS could become a join that reads all rows.
         earlier, later = revision_times.alias("earlier"), revision_times.alias("later")
-        begin = select(func.max(earlier.c.revision)).where(earlier.c.revision <= first).scalar_subquery()
-        end = select(func.min(later.c.revision)).where(later.c.revision > _first).scalar_subquery()
-        next_row = select(func.min(_row)).where(_row >= _first * _ONE).scalar_subquery()
+        begin = highest(earlier.c.revision).where(earlier.c.revision <= first).scalar_subquery()
+        end = lowest(later.c.revision).where(later.c.revision > _first).correlate(revision_times).scalar_subquery()
+        # Without the upper bound, each lookup would visit all rows after it that this transaction has deleted.
+        row_of_time = lowest(_row).where(_row >= _first * _ONE, _row < end * _ONE).scalar_subquery()
         self._drop_unused = delete(revision_times).where(
-            _first >= func.coalesce(begin, 0), _first <= last, func.coalesce(next_row, end * _ONE) >= end * _ONE
+            _first >= func.coalesce(begin, 0), _first <= last, end.is_not(None), row_of_time.is_(None)
         )
 
     def last(self, connection: Connection) -> RevisionTime | None:
