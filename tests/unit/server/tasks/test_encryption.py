@@ -11,7 +11,7 @@ from twisted.logger import LogLevel, capturedLogs, formatEvent
 from tests.support.encryption import MARKER, NEW, OLD, beginning, files_with, keyring, write_keys
 from tests.support.station import Station
 from tests.support.storage.databases import sqlite_at
-from tests.support.wires import WiredCase, founder
+from tests.support.wires import WiredCase, added, founder
 from tests.unit.server.backup.support import MemoryPlace, tasks_of
 from twistedkv.server.backup.archive import Archive
 from twistedkv.server.backup.replay import restore_moment
@@ -149,6 +149,20 @@ class KeyChangerTests(WiredCase):
         self.until_changed(NEW)
         self.assertEqual(self.logged(LogLevel.error), [])
         self.assert_has_only(NEW)
+
+    def test_entries_that_are_not_committed(self) -> None:
+        """While a change waits for them, it writes nothing to the log."""
+        self.filled(OLD)
+        self.alone.member.requests.proposer.change_members(added(2))  # it never runs, so the quorum is lost
+        self.run_for(0.1)
+        self.alone.put(b"k")
+        write_keys(self.key_file, NEW, OLD)
+        wal = self.alone.member.wal.writer.wal
+        self.until(lambda: wal.has_retired_segments)
+        self.run_for(10.0)
+        written_bytes = wal.bytes_written
+        self.run_for(10.0)
+        self.assertEqual((self.changer.is_pending, wal.bytes_written), (True, written_bytes))
 
     def test_unusable_keys(self) -> None:
         """A file that is missing, or lacks a key that the data has, is reported once and changes nothing."""
