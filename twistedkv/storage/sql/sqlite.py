@@ -49,7 +49,7 @@ from twistedkv.storage.backend import (
 )
 from twistedkv.storage.sql.checks.files import SQLiteFiles
 from twistedkv.storage.sql.dialect import IN_USE, Query, SeekingDialect, constant
-from twistedkv.storage.sql.schema import DELETED, key_revisions, revisions
+from twistedkv.storage.sql.schema import DELETED, key_revisions, metadata, revisions
 from twistedkv.storage.sql.views.sqlite import SQLiteExpressions
 from twistedkv.storage.wal.disk import CHECK_THE_DISK, drop_cache
 
@@ -208,6 +208,14 @@ class SQLite(SeekingDialect):
     def adapt(self, table: Table) -> None:
         if table.name == key_revisions.name:
             table.dialect_kwargs["sqlite_with_rowid"] = False
+
+    def prepare_tables(self, connection: Connection) -> None:
+        # Another program may have run ANALYZE while the tables were small. Then each lookup would read a whole table.
+        names = ", ".join(f"'{name}'" for name in metadata.tables)
+        statistics = connection.exec_driver_sql("SELECT name FROM sqlite_master WHERE name GLOB 'sqlite_stat[14]'")
+        for table in statistics.scalars().all():
+            if connection.exec_driver_sql(f"DELETE FROM {table} WHERE tbl IN ({names})").rowcount:
+                connection.exec_driver_sql("PRAGMA writable_schema = RESET")  # reads schema and statistics again
 
     def rename_table(self, connection: Connection, name: str, new_name: str) -> None:
         try:

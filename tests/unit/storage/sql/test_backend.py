@@ -123,6 +123,15 @@ class CostTests(CostCases, OnSQLite, SynchronousTestCase):
         self.write_history(1, 1_000)
         self.assertLess(self.work_of(lambda: self.backend.scan_page(0, EVERYTHING, 1_000, 20)), 100)
 
+    def test_statistics_of_another_program(self) -> None:
+        """They are not used, because they may be from a time when the tables were small."""
+        self.write_history(1, 1)
+        self.backend.close()
+        self.execute("ANALYZE")
+        self.backend.open()
+        self.write_history(2, 1_000)
+        self.assertLess(self.work_of(lambda: self.backend.previous_rows([pack(500), pack(900)])), 1_000)
+
     def test_file_in_utf16(self) -> None:
         """Keys are unchanged if another program has created the file with another encoding for text."""
         self.backend.close()
