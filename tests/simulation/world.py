@@ -23,7 +23,7 @@ from tests.simulation.actors.leasing import Promises
 from tests.simulation.checks.history import OperationHistory
 from tests.simulation.checks.locks import Tenures
 from tests.simulation.checks.raft import RunChecks
-from tests.simulation.checks.recovery import judge, unsettled
+from tests.simulation.checks.recovery import judge, needs_new_cluster, unsettled
 from tests.simulation.checks.restores import BackupRecords
 from tests.simulation.checks.truth import Violation
 from tests.simulation.cluster import SimulatedCluster
@@ -178,12 +178,9 @@ class World:
             if self.plan.ordeal:
                 self.wait_for(Ordeal(self, self.plan.ordeal).endure())
             self._cause_chaos()
-            self._settle()
-            self.wait_for(judge(self))
-            if self.random.random() < 0.4:
+            if self._judge_when_settled() and self.random.random() < 0.4:
                 self._cut_all_power()
-                self._settle()
-                self.wait_for(judge(self))
+                self._judge_when_settled()
         if self._violation is not None:
             raise self._violation
 
@@ -242,8 +239,16 @@ class World:
         repair_all(self)
         self.cluster.stop_inviting()
 
-    def _settle(self) -> None:
-        """Wait until the cluster has recovered.
+    def _judge_when_settled(self) -> bool:
+        """Returns whether the cluster has recovered. If not, only what the clients were told is checked."""
+        if not self._settle():
+            self.history.check()
+            return False
+        self.wait_for(judge(self))
+        return True
+
+    def _settle(self) -> bool:
+        """Wait until the cluster has recovered. Returns False if the manual says that it cannot.
 
         Raises:
             Violation: it has not recovered after ``SETTLE_S``.
@@ -252,10 +257,14 @@ class World:
         reason: str | None = "it was not looked at"
         while reason is not None:
             if self.clock.seconds() > end_s:
+                if needs_new_cluster(self):
+                    self.note("needs a new cluster", 0)
+                    return False
                 raise Violation(f"{SETTLE_S:.0f} s after the last fault: {reason}")
             self._supervise()
             self._run_for(0.5)
             reason = unsettled(self)
+        return True
 
     def _supervise(self) -> None:
         """Start the processes of all members, as systemd would, and switch off the machines of removed ones."""

@@ -1,7 +1,11 @@
-"""Once the faults have ended, the cluster recovers by itself, and all members have the state that clients were told."""
+"""Once the faults have ended, the cluster recovers by itself, and all members have the state that clients were told.
+
+There is one exception, which ``docs/troubleshooting.md`` describes: see :func:`needs_new_cluster`.
+"""
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Any
 
 from tests.simulation.actors.connection import Connection
@@ -18,6 +22,8 @@ from tests.support.hashes import hash_kv
 from twistedkv.errors import KVError
 from twistedkv.pb.methods import STATUS
 from twistedkv.pb.rpc_pb2 import StatusRequest
+from twistedkv.raft.log import RaftLog
+from twistedkv.raft.messages import EntryType
 from twistedkv.server.member import Member
 
 _ANSWER_S = 5.0
@@ -44,6 +50,40 @@ def unsettled(world: Any) -> str | None:
         reason = why_not_backed_up(world)
         reason = reason or why_trust_not_backed_up(world, leader.state.applier)
     return reason
+
+
+def needs_new_cluster(world: Any) -> bool:
+    """Whether all voters run, and cannot elect a leader because of :func:`blocks_election`."""
+    sound, healing = [], []
+    for voter in world.truth.membership.voters():
+        machine = world.machines.get(voter.id)
+        if machine is None or machine.process is None or machine.leads:
+            return False
+        if machine.member is not None:
+            sound.append(machine.member.wal.node.log)
+        elif machine.process.platform.refill is not None:
+            healing.append(machine.process.platform.refill.log)
+        else:
+            return False
+    return blocks_election(sound, healing)
+
+
+def blocks_election(sound: Sequence[RaftLog], healing: Sequence[RaftLog]) -> bool:
+    """Whether each sound voter lacks a majority, and the entries that it needs are in a log with a membership change.
+
+    A healing member with such a log does not know the quorum, so it must not lead to pass its entries on.
+    """
+
+    def is_blocked(candidate: RaftLog) -> bool:
+        voters = [*sound, *healing]
+        ahead = [log for log in voters if not log.is_up_to_date(candidate.last_index, candidate.last_term)]
+        return 2 * len(ahead) >= len(voters) and all(log in sound or _changes_members(log) for log in ahead)
+
+    return bool(sound) and all(map(is_blocked, sound))
+
+
+def _changes_members(log: RaftLog) -> bool:
+    return any(entry.type is not EntryType.NORMAL for entry in log.slice(log.compacted + 1, log.last_index))
 
 
 def _lags(member: Member, leader: Member) -> str | None:

@@ -16,9 +16,11 @@ from tests.simulation.machines.disk import SEGMENT_BYTES, SimulatedDisk
 from tests.simulation.machines.network import SimulatedTransport
 from tests.simulation.machines.observed import ObservedLog
 from tests.simulation.machines.workers import SimulatedWorker
+from twistedkv.app.healing.fetching import Fetcher
 from twistedkv.app.platform import Platform
 from twistedkv.config.options import Config
 from twistedkv.raft.config import RaftConfig
+from twistedkv.raft.refill import Refill
 from twistedkv.server.backup.archive import Archive
 from twistedkv.server.bootstrap.founding import Founding
 from twistedkv.server.builder import MemberStorage, build_member
@@ -141,6 +143,12 @@ class SimulatedPlatform(Platform):
         accepts_any = options.get("accepts_any_member", False)
         self._transports.append(SimulatedTransport(self._world.network, member_id, self.reactor, receiver, accepts_any))
         return self._transports[-1]
+
+    @property
+    def refill(self) -> Refill | None:
+        """The Raft node that stands in for the member while it waits for its data."""
+        receiver = self._transports[-1].receiver if self._transports else None
+        return receiver._node if isinstance(receiver, Fetcher) and not receiver._is_stopped else None
 
     # --- Raft ----------------------------------------------------------------------------------------
 
