@@ -193,6 +193,7 @@ class TrustBackup(PeriodicTask):
     def __post_init__(self) -> None:
         super().__init__(self.clock, CHECK_S)
         self._written: TrustFile | None = None
+        self._has_earlier = False  # than that file; a place that refuses to delete them gets no new one at each retry
         self._written_in: _Situation | None = None
         self._seen_s = 0.0  # when the place last had that file
 
@@ -222,6 +223,10 @@ class TrustBackup(PeriodicTask):
         )
         if situation != self._written_in or await self._is_gone():
             await self._write(situation)
+        if self._written is not None and self._has_earlier:
+            others = self.cluster.membership.members.keys() - {self.cluster.member_id}
+            await self.worker.run(self._delete_earlier, self._written, others)
+            self._has_earlier = False
 
     def failed(self, error: BaseException) -> None:
         self.delay_checks(RETRY_S)
@@ -242,9 +247,8 @@ class TrustBackup(PeriodicTask):
         file = TrustFile(applier.applied_index, self.cluster.member_id, situation.series)
         copy = TrustCopy(applier.register.records(), situation.files, applier.feature_level)
         await self.worker.run(write_trust, self.archive, file, copy)
-        others = self.cluster.membership.members.keys() - {file.member}
-        await self.worker.run(self._delete_earlier, file, others)
         self._written = file
+        self._has_earlier = True
         self._written_in = situation
         self._seen_s = self.clock.seconds()
 

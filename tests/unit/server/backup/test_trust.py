@@ -10,6 +10,7 @@ from tests.unit.server.backup.support import MemoryPlace, tasks_of
 from twistedkv.pb.certificates_pb2 import Issued
 from twistedkv.server.backup import trust
 from twistedkv.server.backup.archive import Archive
+from twistedkv.server.backup.place import BackupError
 from twistedkv.server.backup.trust import TrustCopy, TrustFile, read_trust, trust_files, write_trust
 from twistedkv.state.cluster.levels import CERTIFICATE_REGISTER, level_entry
 from twistedkv.state.cluster.register import revocation
@@ -75,6 +76,22 @@ class TrustBackupTests(WiredCase):
         self.revoke("thief")
         self.run_for(SOON_S)
         self.place.is_down = False
+        self.run_for(trust.RETRY_S + SOON_S)
+        self.assertEqual(self.revoked(), {"thief"})
+
+    def test_place_that_refuses_to_delete(self) -> None:
+        """Only the deletion is repeated, so the files do not pile up."""
+
+        def refuse(name: str) -> None:
+            raise BackupError(f"{name} is locked")
+
+        refusal = self.patch(self.place, "delete", refuse)
+        self.revoke("thief")
+        for _ in range(3):
+            self.run_for(trust.RETRY_S + SOON_S)
+            self.done(self.alone.put(b"key", b"value"))
+        self.assertEqual(len(trust_files(self.archive, SERIES)), 2)
+        refusal.restore()
         self.run_for(trust.RETRY_S + SOON_S)
         self.assertEqual(self.revoked(), {"thief"})
 
