@@ -202,6 +202,8 @@ class Exchange:
         Args:
             is_free: this call does not count for the rates of the user, but a later one may.
         """
+        if method is RANGE:  # it replaces an earlier response, for whose memory it would otherwise wait for ever
+            self.held_bytes = 0
         attempts = _ATTEMPTS
         if is_free or self._is_counted or method is AUTHENTICATE or method is LEASE_KEEP_ALIVE:
             cost = Cost.NOTHING

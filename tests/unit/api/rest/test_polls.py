@@ -7,6 +7,7 @@ from tests.support.rest import Connection, RestCase
 from tests.support.services import ME
 from twistedkv.api.rest.watching import polls
 from twistedkv.pb import rpc_pb2 as pb
+from twistedkv.server.core import readmemory
 
 ABSENT = '"0"'
 
@@ -90,6 +91,21 @@ class PollTests(RestCase):
         self.put("/kv/a", b"2")
         self.member.station.worker.release()
         self.assertEqual(waiting.response().body, b"2")
+
+    def test_repeated_reads_do_not_wait_for_each_other(self) -> None:
+        """A poll that has to read again and again does not wait for the memory of its own earlier reads."""
+        self.patch(readmemory, "CONNECTION_BYTES", 1)
+        self.start(value_cache_bytes="1")
+        tag = self.put("/kv/a", b"1").etag
+        self.pass_time(2)
+        worker = self.member.station.worker
+        worker.held = True
+        waiting = self.poll("/kv/a", tag)
+        self.put("/kv/a", b"2" * 10_000)
+        self.pass_time(2)
+        worker.release()
+        self.pass_time(1)
+        self.assertEqual(waiting.response().body, b"2" * 10_000)
 
     def test_equal_polls_share_a_read(self) -> None:
         """Also if the first of them has disconnected. Those above a client's share have a second read."""
