@@ -82,4 +82,4 @@ class MemberTests(SynchronousTestCase):
         """The signature for help() and editors has every option with its default."""
         options = signature(embed.member).parameters
         self.assertEqual(options["listen_client_urls"].default, "https://127.0.0.1:2379")
-        self.assertEqual(set(options) - {"reactor"}, set(Config.__dataclass_fields__))
+        self.assertEqual(set(options) - {"reactor"}, set(OPTION_OF_FIELD))

@@ -252,7 +252,7 @@ class MonitorTests(SynchronousTestCase):
     def test_standby(self) -> None:
         """An endpoint that says that it does not serve is a standby."""
         channel = PairChannel(NotServingError())
-        channel.endpoints += (OTHER,)
+        channel.endpoints = channel.selected_endpoints = (*channel.endpoints, OTHER)
         states = ClusterMonitor(cast(Channel, channel)).follow()
         state = cast(Any, self.successResultOf(Deferred.fromCoroutine(anext(states))))
         self.assertEqual(state["standbys"], [{"url": OTHER.text, "state": STANDBY_WAITS}])
