@@ -7,13 +7,14 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import dataclass
+from unicodedata import category
 
 from twistedkv.pb.keys import prefix_end, prefix_range
 
 
 def may_lack_slash(prefix: bytes) -> bool:
     """Whether a prefix ends with a letter or a digit, and not with a separator as ``shop/`` and ``shop:`` do."""
-    return prefix.decode(errors="replace")[-1:].isalnum()
+    return bool(prefix) and category(prefix.decode(errors="replace")[-1])[0] in "LMN"  # M: such as vowel signs
 
 
 def sample_ranges(prefix: bytes) -> list[tuple[bytes, bytes]]:

@@ -19,9 +19,9 @@ _TOML_TOKEN: Final = re.compile(
     re.VERBOSE | re.DOTALL,
 )
 _INI_SECTION: Final = re.compile(r"\[(.+)\]")
-_INI_STATEMENT: Final = re.compile(
-    r"\[[^][,]+\]\s*(?:[#;].*)?$|[\w.-][\w .\t[\]-]*(?:=(?!=)|:\s)"
-)  # not a==1, http://a
+# A header or a setting, but not a==1 or http://a
+_INI_STATEMENT: Final = re.compile(r"\[[^][,]+\]\s*(?:[#;].*)?$|[\w.-][\w .\t[\]-]*(?:=(?!=)|:\s)")
+_INI_COMMAND_OPTION: Final = re.compile(r"(?:[^=]* )?-")  # as in "pytest --cov=app"
 _INI_OPEN_VALUE: Final = re.compile(r"[^=:]*[=:]")
 _SWITCH: Final = re.compile(r"[\w.-]+")  # a name without a value, as in my.cnf
 _PROPERTY_LINE: Final = re.compile(r"^(?:[ \t\f]|\\\n)*(?:[#!].*|(?P<line>(?:[^\\\n]|\\[\s\S])+))", re.MULTILINE)
@@ -85,7 +85,7 @@ def _ini_statements(text: str, warn: Warn) -> Iterator[tuple[int, list[str]]]:
     """For each section header and each setting, the number of its first line, and its lines without indentation.
 
     A line that is indented further than a setting continues its value, unless it is a setting or a header itself. After
-    ``name =`` it always does, because ``setup.cfg`` has lists of ``name = value`` there.
+    ``name =`` or a final comma it always does, because ``setup.cfg`` and supervisord have lists of settings there.
     """
     lines: list[str] = []
     start = indent = 0
@@ -96,9 +96,13 @@ def _ini_statements(text: str, warn: Warn) -> Iterator[tuple[int, list[str]]]:
         depth = len(line.expandtabs()) - len(line.expandtabs().lstrip())
         continues = not content or (bool(lines) and depth > indent and not _INI_SECTION.match(lines[0]))
         if continues and _INI_STATEMENT.match(content):
-            continues = bool(_INI_OPEN_VALUE.fullmatch(lines[0]))
-            if continues and not any(islice(lines, 1, None)):
-                warn(f"line {number} is indented further than line {start}, so it is a part of that value")
+            if _INI_OPEN_VALUE.fullmatch(lines[0]):
+                if not any(islice(lines, 1, None)):
+                    warn(f"line {number} is indented further than line {start}, so it is a part of that value")
+            elif not (lines[-1].endswith((",", "\\")) or _INI_COMMAND_OPTION.match(content)):
+                continues = False
+                if not (_INI_SECTION.match(content) or _SWITCH.fullmatch(lines[0])):
+                    warn(f"line {number} is indented further than line {start}, but is read as a setting of its own")
         if continues:
             lines.append(content)
         else:

@@ -80,6 +80,12 @@ up = true
         text = "[a]\nb = x\n  y==1\n\n  # note\n  http://z\n\nc =\n  d = e:f\n  g = h\ni = 1\n"
         self.check(text, ".ini", {"a/b": "x\ny==1\n\nhttp://z", "a/c": "\nd = e:f\ng = h", "a/i": "1"})
 
+    def test_continued_commands(self) -> None:
+        """Options of a command and items after a comma are not settings, as in the files of supervisord and tox."""
+        text = '[a]\nb = run\n  --bind=:80\n  test --cov=c\nd = A="1",\n  B="2"\n'
+        expected = {"a/b": "run\n--bind=:80\ntest --cov=c", "a/d": 'A="1",\nB="2"'}
+        self.assertEqual(values(text.encode(), "a.ini"), expected)
+
     def test_env_with_comment(self) -> None:
         self.check("# note\nA=1\nB=2\n", ".env", {"A": "1", "B": "2"})
 
@@ -96,6 +102,8 @@ up = true
             (b"a=\xc3\xbc", "a.properties", 0),
             (b"a =\n  b = 1\n  c = 2", "a.ini", 1),
             (b"a =\n  b\n  c", "a.ini", 0),
+            (b"a = SELECT 1\n  WHERE b = 5", "a.ini", 1),
+            (b"[a]\n  b = 1\n  c = 2", "a.ini", 0),
             (b"a:\n  b: 1\n  b: 2", "a.yaml", 1),
             (b"<<: {a: 1}\na: 2", "a.yaml", 0),
         ):

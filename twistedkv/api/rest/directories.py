@@ -138,7 +138,7 @@ def prefix_warning(store: Store, prefix: bytes) -> Document:
     if neighbours.unintended is None:
         return {}
     folder = quoted(prefix + b"/")
-    return {"warning": f"The prefix {quoted(prefix)} has also selected keys outside {folder}, as it lacks the slash."}
+    return {"warning": f"The prefix {quoted(prefix)} has no final slash, so it also deleted keys outside {folder}."}
 
 
 def _deleted(count: int, revision: int, warning: Document) -> Answer:

@@ -36,7 +36,7 @@ from twistedkv.cli.terminal import key_count, printable, progress, prompting
 from twistedkv.client.transport.channel import Channel
 from twistedkv.keyspace.plans.kinds import Scope, plan_import
 from twistedkv.keyspace.plans.plan import MAX_NAMED, Plan
-from twistedkv.keyspace.prefixes import Neighbours, may_lack_slash
+from twistedkv.keyspace.prefixes import Neighbours
 from twistedkv.keyspace.records import Format, RecordError, json_format, yaml_format
 from twistedkv.keyspace.syntax import CHUNK
 from twistedkv.keyspace.transfer import Source, export_keys
@@ -122,21 +122,29 @@ async def _batches(source: Source, path: Path) -> AsyncIterator[Sequence[KeyValu
 class _Importing(Wording):
     """The lines of ``import``. ``prefix`` is that of its :class:`Scope`."""
 
-    def __init__(self, prefix: bytes) -> None:
+    def __init__(self, source: Source, prefix: bytes) -> None:
         super().__init__(verb="import")
+        self._source = source
         self._prefix = prefix
 
     def warnings(self, plan: Plan) -> Iterator[str]:
         yield from super().warnings(plan)
         for folder, kept in islice(plan.kept.items(), MAX_NAMED):
-            name = printable(folder)
-            advice = (
-                "add --prune" if self._prefix else f"import only that folder, with --from={shlex.quote(name)} --prune"
-            )
-            yield f"Warning: the file lacks {key_count(kept.count)} stored below {name}. To delete such keys, {advice}."
+            advice = self._advice(plan, folder)
+            yield f"Warning: the file lacks {key_count(kept.count)} stored below {printable(folder)}. {advice}"
             yield from omitted_names(kept)
         if len(plan.kept) > MAX_NAMED:
             yield f"Warning: the same applies to another {len(plan.kept) - MAX_NAMED:,} folders."
+
+    def _advice(self, plan: Plan, folder: bytes) -> str:
+        old, new = self._source.old, self._source.new
+        if folder not in plan.shared_folders or not folder.startswith(new):
+            return "If they are no longer needed, delete them with `tkv del`."
+        if self._prefix:
+            return "To delete such keys, add --prune."
+        options = [f"--from={printable(old + folder.removeprefix(new))}"]
+        options += [f"--to={printable(folder)}"] if old != new else []
+        return f"To delete such keys, import only that folder, with {shlex.join(options)} --prune."
 
 
 @click.command("import", cls=Command)
@@ -167,7 +175,8 @@ def import_(file: str, old: str, new: str | None, prune: bool, nested: str | Non
     stops if somebody changes one of its keys in the meantime. To resume it, repeat the command.
 
     Stored keys that the file lacks, such as a former item of a list, are kept unless you add --prune. A warning names
-    those below --to or --from, or else those in the file's folders.
+    those below --to or --from, or else those in the file's folders. Keys with a lease do not count. --prune refuses a
+    file that has none of the folder's keys.
 
     Keys that had a lease in the export, and existing keys with a live lease, are skipped. The exit status is then 1,
     unless you pass --without-leases.
@@ -178,7 +187,7 @@ def import_(file: str, old: str, new: str | None, prune: bool, nested: str | Non
       JSON         one for each name; nested objects need --nested
       INI          section/name; [DEFAULT] is an ordinary section, and quotes
                    and comments after a value are part of the value; an
-                   indented line that is no setting continues the value
+                   indented line that is not a setting continues the value
       .properties  one for each name, with Java's escape sequences decoded;
                    the file may be in Latin-1
       .env         one for each variable; $NAME is not expanded
@@ -195,12 +204,13 @@ def import_(file: str, old: str, new: str | None, prune: bool, nested: str | Non
       tkv --profile=old export | tkv --profile=new import --yes
     """
     source = Source(file, os.fsencode(old), os.fsencode(old if new is None else new), nested)
-    scope = Scope(b"" if may_lack_slash(source.new) else source.new, prune)
+    is_folder = source.new.endswith((b"/", b":")) and source.new.strip(b"/")  # an unset variable leaves only "/"
+    scope = Scope(source.new if is_folder else b"", prune)
     if prune and not scope.prefix:
         hint = "name it with its final slash, as in --to=shop/, or as in --from=shop/ if the file's keys begin with it"
         raise CommandError("--prune needs the folder whose other keys it may delete", Status.BAD_ARGUMENTS, hint)
     warn_of_joined_names(source.old, source.new)
-    review = Review(_Importing(scope.prefix), Flags(can_ask=file != STREAM, **chosen))
+    review = Review(_Importing(source, scope.prefix), Flags(can_ask=file != STREAM, **chosen))
 
     async def work(channel: Channel) -> Status:
         with ExitStack() as stack:

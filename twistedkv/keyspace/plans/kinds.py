@@ -300,10 +300,10 @@ async def _plan_other_keys(planner: Planner, scope: Scope, records: _Records, nu
     prunes = scope.prunes and bool(scope.prefix)
     if not numbers:
         if prunes:  # the command that should have written the file has probably failed
-            raise RecordError("it has no keys to import, so --prune would delete all; use `tkv del` for that")
+            raise RecordError("it has no keys to import, so --prune would delete every key; use `tkv del` for that")
         return
     keys = map(records.key, numbers)
-    key = next(keys, None)
+    key, has_deleted = next(keys, None), False
     for folder in [scope.prefix] if scope.prefix else await _folders_of(planner, records, numbers):
         try:
             reader = RangeReader(planner.channel, folder, await planner.begin(folder), keys_only=not prunes)
@@ -313,8 +313,11 @@ async def _plan_other_keys(planner: Planner, scope: Scope, records: _Records, nu
                         while key is not None and key < pair.key:
                             key = next(keys, None)
                         if pair.key == key:
+                            planner.plan.shared_folders.add(folder)
+                        elif pair.lease:  # a lock or a registration, which no file has
                             continue
-                        if prunes:
+                        elif prunes:
+                            has_deleted = True
                             await planner.set(pair.key, pair, None, is_own_lease=False)
                             await planner.advance(reader.count)
                         else:
@@ -323,6 +326,11 @@ async def _plan_other_keys(planner: Planner, scope: Scope, records: _Records, nu
         except PermissionDeniedError:  # the user may be allowed to read only the keys of the file
             if prunes:
                 raise
+    if prunes and has_deleted and not planner.plan.shared_folders:
+        raise RecordError(  # it is probably the wrong file, or an error message
+            f"none of its keys is stored below {name_of(scope.prefix)}, so --prune would delete every key there; if "
+            "they already begin with that prefix, use --from instead of --to, and otherwise `tkv del`"
+        )
 
 
 async def _folders_of(planner: Planner, records: _Records, numbers: Sequence[int]) -> list[bytes]:

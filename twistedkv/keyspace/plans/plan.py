@@ -106,6 +106,7 @@ class Plan:
         warnings: about the first values that the plan would break, by their keys.
         warning_count: the number of all such values.
         kept: the keys that an import leaves although its file lacks them, by their folder.
+        shared_folders: those in which the import has found a key of its file.
         partners: for both names of each key that moves, the other one.
         kept_leases: of the keys that get another value, and keep their lease.
         ends_s: of the keys that get a new lease; see :class:`Expiring`.
@@ -120,6 +121,7 @@ class Plan:
     warning_count: int = 0
     omitted: dict[Reason, Omitted] = field(default_factory=dict)
     kept: dict[bytes, Omitted] = field(default_factory=dict)
+    shared_folders: set[bytes] = field(default_factory=set)
     units: Units = field(default_factory=Units)
     partners: dict[bytes, bytes] = field(default_factory=dict)
     kept_leases: dict[bytes, int] = field(default_factory=dict)

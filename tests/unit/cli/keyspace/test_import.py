@@ -67,17 +67,27 @@ class DifferenceTests(ImportCase):
         self.assertIn("a/0", self.said("a = []", "--yes"))
 
     def test_prune_is_refused(self) -> None:
-        """It needs a folder, and a file with keys."""
-        self.put("app/a", "1")
-        for content, flags in (({"b": "1"}, ()), ({"b": "1"}, ("--to=app",)), ([], ("--to=app/",))):
-            self.refusal("import", self.file(content), "--prune", "--yes", *flags)
-        self.assertEqual(set(self.data()), {"app/a"})
+        """It needs a folder, and a file with one of its keys."""
+        keys = {"app/a", "app-a", "/a", "सेवाa"}
+        for key in keys:
+            self.put(key, "1")
+        for prefix in ("", "app", "app-", "/", "सेवा"):
+            self.refusal("import", self.file({"a": "2"}), "--prune", "--yes", f"--to={prefix}")
+        for content in ([], {"message": "Not Found"}, {"app/a": "1"}):
+            self.refusal("import", self.file(content), "--prune", "--yes", "--to=app/")
+        self.assertEqual(self.data(), dict.fromkeys(keys, ("1", 0)))
+
+    def test_advice_for_a_renamed_prefix(self) -> None:
+        self.said("[db]\nx = 1\ny = 2", "--from=db", "--to=cfg/db", "--yes")
+        said = self.said("[db]\nx = 1", "--from=db", "--to=cfg/db", "--dry-run")
+        self.said("[db]\nx = 1", *re.findall(r"--(?:from|to)=\S+|--prune", said), "--yes")
+        self.assertEqual(set(self.data()), {"cfg/db/x"})
 
     def test_prune_leaves_live_leases(self) -> None:
         self.grant(7)
         self.put("app/lock", "", 7)
         result = self.run_command("import", self.file({"a": "1"}), "--to=app/", "--prune", "--yes")
-        self.assertEqual((result.return_value, set(self.data())), (1, {"app/a", "app/lock"}))
+        self.assertEqual((result.return_value, set(self.data())), (0, {"app/a", "app/lock"}))
 
     def test_repeated_name(self) -> None:
         """A value that a later one replaces gets a warning, unless the two are equal."""
