@@ -11,13 +11,14 @@ SECRET_NAMES: Final = (
     *("resort_key", "db/connectionString"),
     *("secrets/token_ttl", "passwords/rate_limit", "password_ttl/admin", "password_reset_token", "password_discount"),
     *("secret_key_age", "password_max", "password_policy/admin_password", "token_limit_secret"),
+    *("DB_PASSWORD_MS", "API_KEY_POLICY"),
 )
 PLAIN_NAMES: Final = (
     *("", "key", "a/key", "sort_key", "table/primary_key", "partitionKey", "user_cache_key", "public_key", "my-key"),
     *("keyboard", "ui/show_keyboard", "monkey", "max_keys", "redis_key_prefix", "bypass", "tokenizer"),
     *("password_min_length", "app/MIN_PASSWORD_LENGTH", "passwordMinLength", "auth/password/min-length", "token_ttl"),
     *("password_policy/max_age", "access_token_expiry_seconds", "secret_rotation_days", "api_key_length", "max_tokens"),
-    *("password_reset_token_lifetime", "password_require_digits", "password_login_enabled"),
+    *("password_reset_token_lifetime", "password_require_digits", "password_login_enabled", "token_ttl_ms"),
 )
 
 _PEM: Final = "-----BEGIN {}-----\nAAAA\n"

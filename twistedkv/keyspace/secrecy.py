@@ -23,7 +23,7 @@ _STAGES: Final = r"live|test|prod|production|staging|dev|old|new|v?\d+"
 # A name that ends with one of these is a setting about secrets, as in "password_min_length".
 _PROPERTIES: Final = (
     "length|len|size|count|limit|ttl|lifetime|timeout|interval|expiry|expiration|expires[-_. ]in|(min|max)[-_. ]age|"
-    "days|hours|minutes|seconds|ms|attempts|retries|rounds|iterations|cost|algorithm|policy|complexity|"
+    "days|hours|minutes|seconds|attempts|retries|rounds|iterations|cost|algorithm|complexity|"
     "chars|characters|digits?|symbols?|uppercase|lowercase|enabled|disabled|required"
 )
 
@@ -36,7 +36,7 @@ _NAMED_KEY: Final = re.compile(rf"[a-z0-9][-_. ]key([-_. ]({_STAGES}))?(/|$)")
 # Only a word in the singular may be a folder: "passwords/" holds secrets, and "password/" may hold settings.
 _SETTING: Final = re.compile(
     rf"((passw(or)?d|passphrase|secret|credential|token|key)s?[-_. ]|(password|token)/)"
-    rf"([a-z]+[-_. /]){{0,3}}({_PROPERTIES})$|(min|max)[-_. ]tokens$"
+    rf"([a-z]+[-_. /]){{0,3}}({_PROPERTIES})([-_. ]m?s)?$|(min|max)[-_. ]tokens$"
 )
 _HARMLESS_KEY: Final = re.compile(rf"((^|[^a-z])({_TERMS})|(^|/)({_EXAMPLES}))[-_. ]key")
 

@@ -8,6 +8,7 @@ nothing, so an ambiguous length does no harm.
 from __future__ import annotations
 
 import re
+import socket
 from collections.abc import Sequence
 from dataclasses import replace
 from string import punctuation
@@ -16,10 +17,11 @@ from urllib.parse import quote, urljoin, urlsplit
 
 from twistedkv.client.concurrency.checks.names import Address
 from twistedkv.client.concurrency.checks.network import MAX_ANSWER_BYTES, NetworkProbe, receive, send
-from twistedkv.client.concurrency.checks.outcomes import FailedError, NoAnswerError
+from twistedkv.client.concurrency.checks.outcomes import CannotCheckError, FailedError, NoAnswerError
 from twistedkv.client.concurrency.checks.steps import Steps
 from twistedkv.client.concurrency.checks.targets import Target
 from twistedkv.client.concurrency.checks.trust import Trust
+from twistedkv.client.transport.endpoints import LOOPBACK_HOSTS
 from twistedkv.protocols.http1.bodies import BODILESS, Body, ChunkedBody, InvalidDataError, SizedBody
 
 MAX_REDIRECTS: Final = 10  # as in Consul
@@ -127,7 +129,7 @@ class HttpProbe(NetworkProbe):
         """Check once."""
         target = self.target
         for _ in range(MAX_REDIRECTS + 1):
-            with (yield from self._open(target, addresses)) as connection:
+            with (yield from self._open_redirected(target, addresses)) as connection:
                 yield from send(connection, _request(target))
                 response = Response()
                 while not response.status:
@@ -145,6 +147,14 @@ class HttpProbe(NetworkProbe):
             target = following
         raise FailedError(f"more than {MAX_REDIRECTS} redirects; the server may redirect in a loop")
 
+    def _open_redirected(self, target: Target, addresses: Sequence[Address]) -> Steps[socket.socket]:
+        try:
+            return (yield from self._open(target, addresses))
+        except OSError as error:
+            if target is self.target or isinstance(error, NoAnswerError | CannotCheckError):
+                raise
+            raise FailedError(f"after a redirect to port {target.port}: {error.strerror or error}") from error
+
     def _output(self, response: Response) -> str:
         note = " (to another host, not followed)" if response.location else ""
         output = self._excerpt.of(response.status_line + note, response.body)
@@ -158,7 +168,10 @@ class HttpProbe(NetworkProbe):
         try:
             url = urlsplit(urljoin(f"{origin}{asked.path}?{asked.query}", location))
             name = (url.hostname or "").removesuffix(".")
-            if url.scheme not in _PORTS or name not in (first.host.removesuffix("."), first.server_name.lower()):
+            names = {first.host.removesuffix("."), first.server_name.lower()}
+            if first.host in LOOPBACK_HOSTS:
+                names.update(LOOPBACK_HOSTS)
+            if url.scheme not in _PORTS or name not in names:
                 return None
             port, is_tls = url.port or _PORTS[url.scheme], url.scheme == "https"
             before = urlsplit(origin)

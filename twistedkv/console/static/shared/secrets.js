@@ -14,7 +14,7 @@ const EXAMPLES = "a|my|the|some|other|another|new|old|first|last|next|start|end|
 const STAGES = "live|test|prod|production|staging|dev|old|new|v?\\d+";
 const PROPERTIES =
   "length|len|size|count|limit|ttl|lifetime|timeout|interval|expiry|expiration|expires[-_. ]in|(min|max)[-_. ]age|" +
-  "days|hours|minutes|seconds|ms|attempts|retries|rounds|iterations|cost|algorithm|policy|complexity|" +
+  "days|hours|minutes|seconds|attempts|retries|rounds|iterations|cost|algorithm|complexity|" +
   "chars|characters|digits?|symbols?|uppercase|lowercase|enabled|disabled|required";
 
 const SECRET_NAME = new RegExp(
@@ -24,7 +24,7 @@ const SECRET_NAME = new RegExp(
 const NAMED_KEY = new RegExp(`[a-z0-9][-_. ]key([-_. ](${STAGES}))?(/|$)`);
 const SETTING = new RegExp(
   "((passw(or)?d|passphrase|secret|credential|token|key)s?[-_. ]|(password|token)/)" +
-    `([a-z]+[-_. /]){0,3}(${PROPERTIES})$|(min|max)[-_. ]tokens$`,
+    `([a-z]+[-_. /]){0,3}(${PROPERTIES})([-_. ]m?s)?$|(min|max)[-_. ]tokens$`,
 );
 const HARMLESS_KEY = new RegExp(`((^|[^a-z])(${TERMS})|(^|/)(${EXAMPLES}))[-_. ]key`, "g");
 
