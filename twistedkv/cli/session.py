@@ -19,9 +19,8 @@ from twistedkv.cli.connections.target import Target
 from twistedkv.cli.failures import SignalError
 from twistedkv.cli.options import Settings
 from twistedkv.client.finding.target import lacks_certificates, own_certificates_now
-from twistedkv.client.transport.autosync import CLOSE_S
 from twistedkv.client.transport.renewal import RENEWAL_LOG, is_check_due
-from twistedkv.client.transport.retry import has_done_nothing
+from twistedkv.client.transport.retry import SERVER_FAILED, has_done_nothing
 from twistedkv.errors import Code, KVError, RateLimitedError
 from twistedkv.pb.methods import MEMBER_LIST, Method, Q, R
 from twistedkv.pb.rpc_pb2 import MemberListRequest
@@ -30,7 +29,9 @@ if TYPE_CHECKING:
     from twisted.logger import LogEvent
     from twisted.python.failure import Failure
 
+    from twistedkv.cli.connections.oneshot import BlockingConnection
     from twistedkv.client.transport.channel import Channel
+    from twistedkv.client.transport.endpoints import Endpoint
     from twistedkv.reactor import Reactor
 
 P = ParamSpec("P")
@@ -81,7 +82,9 @@ def _ask_directly(target: Target, method: Method[Q, R], request: Q, timeout_s: f
         return None
     with connection:
         try:
-            response = connection.unary(method, request, timeout_s, target.metadata)
+            if not _sync_members(connection, target, endpoint):
+                return None
+            return connection.unary(method, request, timeout_s, target.metadata)
         except RateLimitedError:
             return None  # a channel waits and repeats the call
         except KVError as error:
@@ -89,11 +92,21 @@ def _ask_directly(target: Target, method: Method[Q, R], request: Q, timeout_s: f
             if has_done_nothing(error) or (error.code == Code.UNAVAILABLE and harmless):
                 return None
             raise
-        if target.members is not None and target.members.is_saved:
-            with suppress(KVError):  # the command's own call has succeeded
-                listed = connection.unary(MEMBER_LIST, MemberListRequest(), CLOSE_S, target.metadata)
-                target.members.update(target.endpoints, listed.members)
-        return response
+
+
+def _sync_members(connection: BlockingConnection, target: Target, endpoint: Endpoint) -> bool:
+    """Save the member list for auto-sync. Returns whether the server responds, and is of the right cluster."""
+    members = target.members
+    if members is None or not members.is_saved:
+        return True
+    try:
+        listed = connection.unary(MEMBER_LIST, MemberListRequest(), _CONNECT_TIMEOUT_S, target.metadata)
+    except KVError as error:
+        return error.code not in SERVER_FAILED
+    if members.expected_cluster(target.endpoints, endpoint) not in (0, listed.header.cluster_id):
+        return False
+    members.update(target.endpoints, listed)
+    return True
 
 
 def process_reactor() -> Reactor:

@@ -20,10 +20,10 @@ if TYPE_CHECKING:
     from twisted.internet.defer import Deferred
     from twisted.internet.interfaces import IDelayedCall, IReactorTime
 
-    from twistedkv.pb.rpc_pb2 import Member
+    from twistedkv.pb.rpc_pb2 import MemberListResponse
 
 INTERVAL_S: Final = 10.0
-CLOSE_S: Final = 0.5  # how long the end of a short program waits for the member list
+_CLOSE_S: Final = 0.5  # how long the end of a short program waits for the member list
 
 
 class KnownMembers:
@@ -35,11 +35,14 @@ class KnownMembers:
 
     def __init__(self, file: Path | None = None) -> None:
         self._file = file
+        self._saved: object = None  # the file's content
+        self._cluster_id = 0
         self._current: list[Endpoint] = []
         self._removed: list[Endpoint] = []  # given endpoints that have left the list
         if file is not None:
             with suppress(OSError, ValueError, LookupError, TypeError):
-                saved = json.loads(file.read_bytes())
+                self._saved = saved = json.loads(file.read_bytes())
+                self._cluster_id = int(saved["cluster"])
                 self._current, self._removed = _parsed(saved["current"]), _parsed(saved["removed"])
 
     @property
@@ -57,25 +60,32 @@ class KnownMembers:
         """The given endpoints, except those of removed members. If none is left, those of the current members."""
         return [each for each in given if _address(each) not in map(_address, self._removed)] or self._current
 
-    def update(self, given: Sequence[Endpoint], members: Iterable[Member]) -> None:
-        """Take over a member list, which one of the :meth:`endpoints` has returned."""
-        listed = _parsed(url for each in members if not each.isLearner for url in each.clientURLs)
+    def expected_cluster(self, given: Sequence[Endpoint], endpoint: Endpoint) -> int:
+        """The ID that the cluster at a learned endpoint must have, whose address may have been reused; otherwise 0."""
+        return self._cluster_id if endpoint in self._current and _address(endpoint) not in map(_address, given) else 0
+
+    def update(self, given: Sequence[Endpoint], response: MemberListResponse) -> None:
+        """Take over a member list, which a given endpoint or a member of the expected cluster has returned."""
+        if response.header.cluster_id != self._cluster_id:
+            self._cluster_id, self._current, self._removed = response.header.cluster_id, [], []
+        listed = _parsed(url for each in response.members if not each.isLearner for url in each.clientURLs)
         current = _usable(listed, given, self.endpoints(given))
         gone = set(map(_address, (*self._current, *self._removed))) - set(map(_address, current))
         removed = [each for each in given if _address(each) in gone]
-        if current and (_urls(current), _urls(removed)) != (_urls(self._current), _urls(self._removed)):
+        if current:
             self._current, self._removed = current, removed
-            self._save()
+        self._save()
 
     def _save(self) -> None:
-        if self._file is None:
+        content = {"cluster": self._cluster_id, "current": _urls(self._current), "removed": _urls(self._removed)}
+        if self._file is None or content == self._saved:
             return
         from twistedkv.privatefiles import make_directory, replace_file  # seldom needed
 
+        self._saved = content
         with suppress(OSError):
             make_directory(self._file.parent)
-            saved = {"current": _urls(self._current), "removed": _urls(self._removed)}
-            replace_file(self._file, json.dumps(saved).encode())
+            replace_file(self._file, json.dumps(content).encode())
 
 
 class AutoSync:
@@ -98,7 +108,7 @@ class AutoSync:
         if self._timer is not None and self._timer.active():
             self._timer.cancel()
         if self._running is not None and not self._running.called:
-            await self._running.addTimeout(CLOSE_S, self._clock).addErrback(lambda _: None)
+            await self._running.addTimeout(_CLOSE_S, self._clock).addErrback(lambda _: None)
 
     def _run(self) -> None:
         from twisted.internet.defer import Deferred

@@ -133,6 +133,7 @@ class Channel:
         self._login = (user, password) if user else None
         self._token = token or None  # None: to be asked for; "": authentication is disabled
         self._members = members
+        self.expected_cluster = self._expected_cluster  # the channels from only() share it
         self._links = [_ServerLink(self, endpoint) for endpoint in self.known_endpoints]
         self._current = 0  # index of the link in use
         self._closed = False
@@ -259,11 +260,14 @@ class Channel:
         self._token = None
         return True
 
+    def _expected_cluster(self, endpoint: Endpoint) -> int:
+        return 0 if self._members is None else self._members.expected_cluster(self.endpoints, endpoint)
+
     async def _sync_endpoints(self) -> None:
         """Get the member list. The server in use stays in use, even if it is no longer listed."""
         assert self._members is not None
         response = await self.unary(MEMBER_LIST, MemberListRequest())
-        self._members.update(self.endpoints, response.members)
+        self._members.update(self.endpoints, response)
         before, current = self._links, self._links[self._current]
         links = {link.endpoint: link for link in (*before, current)}
         wanted = dict.fromkeys((*self.known_endpoints, current.endpoint))
@@ -446,7 +450,7 @@ class _ServerLink:
         result: GrpcClient | Failure
         channel = self._channel
         try:
-            result = self.client = await self._dial()
+            result = self.client = await self._checked(await self._dial())
             result.keep_alive(*channel.pings_s)
             channel.renewal.start()
             channel.auto_sync.start()
@@ -458,6 +462,27 @@ class _ServerLink:
         self._attempt = None  # a call that begins in a callback below would otherwise wait for this attempt for ever
         for waiting in waiting_calls:
             waiting.callback(result)
+
+    async def _checked(self, client: GrpcClient) -> GrpcClient:
+        """Refuse a learned endpoint that now belongs to another cluster. Such a server is not sent a password."""
+        expected = self._channel.expected_cluster(self.endpoint)
+        if not expected:
+            return client
+        try:
+            reply = await client.unary(MEMBER_LIST.path, b"", self._channel.connect_timeout_s, (API_VERSION,))
+            if MEMBER_LIST.decode(reply).header.cluster_id != expected:
+                raise ConnectError(self.endpoint, "this former member now belongs to another cluster", permanent=True)
+        except BaseException as error:
+            if isinstance(error, RPCError) and error.code not in (*SERVER_FAILED, Code.CANCELLED):
+                return client  # it requires a login, which another cluster would refuse
+            reason = client.lost_reason if client.is_lost else None
+            client.abort()
+            if reason is not None:
+                raise ConnectError.of(self.endpoint, reason, self._channel.setting_names) from None
+            if isinstance(error, RPCError):
+                raise ConnectError(self.endpoint, error.text) from None
+            raise
+        return client
 
     async def _dial(self) -> GrpcClient:
         try:

@@ -161,6 +161,8 @@ class Renewal:
                 file = self._files.cert_file
                 days = _seconds_left(file) // 86_400
                 text = "cannot renew {file}, which expires in {days:.0f} days: {error}"
+                if isinstance(error, OSError):
+                    text += "; make its directory writable, or copy renewed files there"
                 Logger(namespace=RENEWAL_LOG).warn(text, file=file, days=days, error=error)
 
 
