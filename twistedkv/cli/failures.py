@@ -117,7 +117,7 @@ def hint(text: str, settings: Settings) -> str:
             "fields`, which falls a few seconds after a downgrade is enabled"
         )
     if "strconv.ParseUint" in text:
-        return "`tkv member list` shows the IDs of the members"
+        return "`tkv member list` shows the IDs of the members; one that has not started has no name yet"
     if text == BAD_FORMAT:
         return f"supported formats: {', '.join(FORMATS)}"
     return ""

@@ -61,7 +61,8 @@ class MemberTests(MemberScenarios, CommandCase):
     def test_update_by_name(self) -> None:
         (self.server,) = self.start(TwistedkvProcess, plaintext=True)
         (member,) = self.tkv_json("member", "list")["members"]
-        self.tkv("member", "update", member["name"], "--peer-urls=http://127.0.0.1:1")
+        ended = ctl(self.server, "--user=root:pw", "member", "update", member["name"], "--peer-urls=http://127.0.0.1:1")
+        self.assertEqual(ended.status, 0, ended)  # with a user, both of its calls need the reactor
         self.assertEqual(self.tkv_json("member", "list")["members"][0]["peerURLs"], ["http://127.0.0.1:1"])
 
     def test_settings_again(self) -> None:

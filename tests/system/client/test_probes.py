@@ -167,7 +167,7 @@ class HttpTests(ProbeCase):
     @deferred
     async def test_redirect(self) -> None:
         """One to another host passes and is not followed, so the headers reach no other server, nor a proxy."""
-        other = self.answering().replace("127.0.0.1", "localhost")
+        other = self.answering().replace("127.0.0.1", "127.1")  # another name for it
         self.patch(os, "environ", {**os.environ, "http_proxy": f"http://{other}", "no_proxy": ""})
         address = self.answering(f"HTTP/1.1 302 Found\r\nLocation: http://{other}/\r\n\r\n".encode())
         is_passing, output = await self.first(f"http://{address}")
@@ -190,6 +190,7 @@ class HttpTests(ProbeCase):
             (301, "/a/Up/", "/a/Up/"),
             (302, "../b?c=d#e", "/b?c=d"),
             (303, "http://127.0.0.1:{port}/b", "/b"),
+            (303, "http://localhost:{port}/b", "/b"),
             (307, "http://web.example/b", "/b"),
             (308, "//web.example:{port}/ü b", "/%C3%BC%20b"),
         ):
@@ -215,6 +216,7 @@ class HttpTests(ProbeCase):
         """A loop, an invalid URL and a server that does not answer are failures."""
         await self.fails(str(MAX_REDIRECTS), self.redirecting("/a/up"))
         self.assertEqual(len(self.requests), MAX_REDIRECTS + 1)
+        await self.fails("redirect to port 1:", self.redirecting("https://127.0.0.1:1/"))
         await self.fails("URL", self.redirecting("http://127.0.0.1:port/"))
         await self.fails("0.2 s", self.redirecting(f"http://{self.silent()}"), timeout_s=0.2)
 

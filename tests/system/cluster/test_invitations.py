@@ -495,10 +495,11 @@ class AddingTests(_Case):
         until("b votes", lambda: self.learners() == {"a": False, "b": False}, HANG_S)
 
     def test_only_on_loopback(self) -> None:
-        """A member that other machines cannot reach does not give up its quorum for one of them."""
+        """A single member does not give up its quorum for one that could not reach it, or has no TLS."""
         self.found()
-        command = ("member", "add", "b", "--peer-urls=https://192.0.2.2:2380")
-        self.assert_fails(self.attempt(f"--endpoints=https://{self.first.address}", *command), "--address")
+        for url, remedy in (("https://192.0.2.2:2380", "--address"), ("http://127.0.0.1:1", "https://")):
+            command = ("member", "add", "b", f"--peer-urls={url}")
+            self.assert_fails(self.attempt(f"--endpoints=https://{self.first.address}", *command), remedy)
         self.assertEqual(self.learners(), {"a": False})
 
 

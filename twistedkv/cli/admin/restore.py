@@ -103,6 +103,8 @@ def restore_and_report(request: Request, options: Mapping[str, str], bump_revisi
         command = _start_command(config, given, backup_dir=request.name if result.restored else "")
         lacks_password = "storage" in given and not shown_storage(config.storage).is_complete
         note = " (add the database's password)" if lacks_password else ""
+        if variables := [each.source for each in taken_settings().values() if not each.file]:
+            note += f" (with {', '.join(variables)} set)"
         click.echo(f"Start the member with{note}:\n  {shlex.join(command)}", err=True)
     if result.trust.has_root:
         _show_root_login(config)

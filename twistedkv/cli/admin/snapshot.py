@@ -5,13 +5,14 @@ Sources: etcd ``etcdctl/ctlv3/command/snapshot_command.go``, ``etcdutl/etcdutl/{
 
 from __future__ import annotations
 
+import re
 import sys
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
-from typing import IO, TYPE_CHECKING
+from typing import IO, TYPE_CHECKING, Any
 
 import click
 
@@ -65,6 +66,14 @@ _ca_option = click.option(
     type=click.Path(exists=True, file_okay=False, path_type=Path),
     help="Directory with the CA and its key, such as an old member's pki. Encrypted automatic backups need none.",
 )
+
+
+class _Age(Duration):
+    """A duration that may also be a number of days."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
+        days = re.fullmatch(r"([0-9]{1,5})d", str(value))
+        return int(days[1]) * 86_400.0 if days else super().convert(value, param, ctx)
 
 
 def _moment_options(command: Callable[..., None]) -> Callable[..., None]:
@@ -375,7 +384,7 @@ def restore(
 @exact_arguments("PLACE", "snapshot verify requires a directory, s3://BUCKET/PREFIX or a file")
 @_moment_options
 @_ca_option
-@click.option("--max-age", "max_age_s", type=Duration(), help="Fail if the newest backup is older, such as 2h.")
+@click.option("--max-age", "max_age_s", type=_Age(), help="Fail if the newest backup is older, such as 2h or 1d.")
 @ignored_timeout_option
 @key_options
 @member_options(*KEY_OPTIONS)

@@ -25,6 +25,7 @@ from twistedkv.cli.memberoptions import (
     KEY_OPTIONS,
     STORAGE_OPTIONS,
     member_options,
+    member_settings,
     show_taken_settings,
     with_member_login,
 )
@@ -142,7 +143,7 @@ def copy(
     variables or --config-file name, the command takes the password from there.
     """
     from twistedkv.app.data.storagecopy import Storage, copy_storage
-    from twistedkv.app.data.urls import shown_storage
+    from twistedkv.app.data.urls import shown_storage, storage_place
 
     with file_errors(), progress("Copying", "revisions") as report:
         attempt = partial(
@@ -164,6 +165,9 @@ def copy(
     option = shlex.quote(f"--storage={shown.url}")
     password = "" if shown.is_complete else " (add the password)"
     click.echo(f"The data is now in both databases. SHA-256: {copied.sha256}", err=True)
+    own = member_settings().get("storage")
+    if own is not None and storage_place(own.text) == storage_place(target):
+        option, password = own.source, ""
     click.echo(f"Start the member with {log} and {option}{password}", err=True)
 
 

@@ -45,7 +45,8 @@ def whoami() -> None:
         roles, shown = [], f"{user}, which is not a user of the cluster"
     if roles is None:
         user, roles, shown = "", [], "none, because authentication is disabled"
-    endpoints = [each.text for each in target.endpoints]
+    current = target.endpoints if target.members is None else target.members.without_removed(target.endpoints)
+    endpoints = [each.text for each in current]
     lines = (
         f"user:        {shown}",
         f"roles:       {', '.join(roles) or 'none'}",

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import re
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Final
@@ -40,6 +40,7 @@ from twistedkv.config.urls import parse_url
 from twistedkv.errors import KVError, LearnerNotReadyError
 from twistedkv.gocompat.urls import URLsError, check_urls
 from twistedkv.pb import rpc_pb2 as pb
+from twistedkv.pb.methods import Method, Q, R
 
 if TYPE_CHECKING:
     from twistedkv.client.transport.channel import Channel
@@ -64,7 +65,7 @@ member.add_command(invite_member)
 @_peer_urls_option
 @click.option("--learner", is_flag=True, help="Add the member as a learner, which has no vote.")
 @click.option("--replica", is_flag=True, help="Add the member as a replica: a learner that serves all requests.")
-@click.option("--yes", is_flag=True, help="Do not ask if the cluster would lose its quorum.")
+@click.option("--yes", is_flag=True, help="Add the member even if the cluster loses its quorum.")
 def add(arguments: tuple[str, ...], peer_urls: str, learner: bool, replica: bool, yes: bool = False) -> None:
     """Add a member and print its startup settings.
 
@@ -88,8 +89,8 @@ def add(arguments: tuple[str, ...], peer_urls: str, learner: bool, replica: bool
     show_added(response, name, peer_urls, replica)
     if is_deferred:
         click.echo(
-            f"\nTo keep the quorum, {name} is a learner until it has caught up. twistedkv then votes by itself; for "
-            f"etcd, run `tkv member promote {response.member.ID:x}`.",
+            f"\nTo keep the quorum, {name} is a learner until it has caught up. It is then promoted automatically, "
+            f"unless it is etcd; for that, run `tkv member promote {response.member.ID:x}`.",
             err=True,
         )
     offer.show(response.members, replica=replica, stays_learner=learner and not replica)
@@ -110,9 +111,10 @@ async def _add_as(
     if loses_quorum and offer.invitation is not None:
         request.isLearner = True  # redeeming the invitation takes a quorum
     elif loses_quorum:
-        is_unreachable = all(is_local(parse_url(url)) for each in members for url in each.peerURLs)
-        if offer.refusal and is_unreachable and not all(map(is_local, offer.peer_urls)):
-            raise CommandError(offer.refusal)
+        is_on_loopback = all(is_local(parse_url(url)) for each in members for url in each.peerURLs)
+        is_unreachable = is_on_loopback and not all(map(is_local, offer.peer_urls))
+        if asks and offer.refusal and (is_unreachable or not all(url.secure for url in offer.peer_urls)):
+            raise CommandError(offer.refusal, hint="the cluster would lose its quorum; --yes adds the member anyway")
         _warn_of_lost_quorum(name, asks=asks)
     return await channel.unary(methods.MEMBER_ADD, request), offer
 
@@ -164,8 +166,7 @@ async def show_settings(channel: Channel, name: str, peer_urls: str, replica: bo
 @exact_arguments("ID|NAME", _NO_ID)
 def remove_member(text: str) -> None:
     """Remove a member. It cannot rejoin with its old data."""
-    identity = _id_of(text)
-    response = ask(methods.MEMBER_REMOVE, pb.MemberRemoveRequest(ID=identity))
+    identity, response = _ask_about(text, methods.MEMBER_REMOVE, lambda found: pb.MemberRemoveRequest(ID=found))
     show_changed(response, identity, "removed from")
 
 
@@ -174,9 +175,11 @@ def remove_member(text: str) -> None:
 @_peer_urls_option
 def update(text: str, peer_urls: str) -> None:
     """Change the peer URLs of a member."""
-    identity = _id_of(text)
-    request = pb.MemberUpdateRequest(ID=identity, peerURLs=_parse_peer_urls(peer_urls))
-    response = ask(methods.MEMBER_UPDATE, request)
+    identity, response = _ask_about(
+        text,
+        methods.MEMBER_UPDATE,
+        lambda found: pb.MemberUpdateRequest(ID=found, peerURLs=_parse_peer_urls(peer_urls)),
+    )
     show_changed(response, identity, "updated in")
 
 
@@ -237,7 +240,7 @@ def replace(arguments: tuple[str, ...], peer_urls: str, timeout_s: float) -> Non
 
         async def on_added(response: pb.MemberAddResponse) -> None:
             report("\n".join(added_lines(response, new_name, ",".join(urls))))
-            (await offer_to_join(channel, new_name, urls)).show(members)
+            (await offer_to_join(channel, new_name, urls, promotes=True)).show(members)
             report(f"\nWaiting for {new_name} to start with an empty data directory")
 
         return await replace_member(
@@ -267,15 +270,27 @@ def list_members(consistency: str) -> None:
     show_members(response)
 
 
-def _id_of(text: str) -> int:
-    """The ID of the member with this ID or name. Short names such as ``c`` are also hexadecimal numbers."""
-    if not re.fullmatch("[0-9].*|[0-9a-fA-F]{10,}", text):
-        from twistedkv.admin.membership.changes import MembershipError, find_member  # slow to import
+def _ask_about(text: str, method: Method[Q, R], request_for: Callable[[int], Q]) -> tuple[int, R]:
+    """Make a call about the member with this ID or name, and return its ID and the response."""
+    if re.fullmatch("[0-9].*|[0-9a-fA-F]{10,}", text):
+        identity = _parse_member_id(text)
+        return identity, ask(method, request_for(identity))
 
-        with suppress(KVError), as_command_error(MembershipError):
-            if found := find_member(ask(methods.MEMBER_LIST, pb.MemberListRequest(linearizable=True)).members, text):
-                return found.ID
-    return _parse_member_id(text)
+    async def find_and_ask(channel: Channel) -> tuple[int, R]:
+        identity = await _id_of(channel, text)
+        return identity, await channel.unary(method, request_for(identity))
+
+    return run_connected(find_and_ask)
+
+
+async def _id_of(channel: Channel, name: str) -> int:
+    """Short names such as ``c`` are also hexadecimal numbers, so the name of a member comes first."""
+    from twistedkv.admin.membership.changes import MembershipError, find_member  # slow to import
+
+    with suppress(KVError), as_command_error(MembershipError):
+        if found := find_member(await _members(channel, linearizable=True), name):
+            return found.ID
+    return _parse_member_id(name)
 
 
 def _parse_member_id(text: str) -> int:

@@ -53,8 +53,8 @@ class JoinOffer:
         words = ["twistedkv", "--join", Token(self.invitation).text, *(["--replica"] if replica else [])]
         words += url_options(self.peer_urls, members)
         click.echo(
-            f"\nThese settings are for a member that already has certificates. Otherwise, run this on the machine of "
-            f"{self.name}, with an empty data directory. It works once, within an hour; keep it secret until then.\n"
+            f"\nRun this on the machine of {self.name}, with an empty data directory. It works once, within an hour; "
+            "keep it secret until then. Only a member that already has certificates uses the variables instead.\n"
             f"{shlex.join(words)}",
             err=True,
         )
@@ -70,12 +70,12 @@ async def offer_to_join(
             None: as in its last invitation.
     """
     urls = [parse_url(url.strip()) for url in peer_urls]
-    if not all(url.secure and not url.is_socket for url in urls):
-        return JoinOffer(name, urls)
     try:
         register = await channel.unary(methods.LIST_CERTIFICATES, pb.ListRequest())  # fails without such a CA
     except KVError as error:
         return JoinOffer(name, urls, refusal=_reason(error) if error.code == Code.PERMISSION_DENIED else "")
+    if not all(url.secure and not url.is_socket for url in urls):
+        return JoinOffer(name, urls, refusal="this cluster uses TLS, so the peer URLs must begin with https://")
     if promotes is None:
         promotes = is_to_vote(name, register.issued)
     request = pb.InviteRequest(name=name, is_member=True, allows_loopback=all(map(is_local, urls)), promotes=promotes)

@@ -277,6 +277,7 @@ class ExaminationTests(FileCase):
         self.assertEqual(self.run_command(*command).exit_code, 0)
         os.utime(self.file, (0, self.file.stat().st_mtime - 3 * 3600))
         self.assertIn("--max-age", str(self.run_command(*command).exception))
+        self.assertEqual(self.run_command(*command, "--max-age=1d").exit_code, 0)
 
     def test_status_rejects_what_restore_rejects(self) -> None:
         """That is a wrong or missing checksum, or a record that cannot be read in a file with a correct one."""
