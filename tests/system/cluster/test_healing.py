@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from contextlib import closing
 from http.client import HTTPConnection
 from pathlib import Path
@@ -67,7 +68,8 @@ class SingleMemberTests(LifecycleCase):
         """If the log is too short, the member leaves the database in its place, and names the backups."""
         self.filled(server := self.server(*SHORT_LOG, f"--backup-dir={self.directory / 'backups'}"), 20)
         damage(server, b"value/7")
-        self.assertIn(f"tkv snapshot restore {self.directory / 'backups'}", server.run_to_end().stderr)
+        command = shlex.join(["tkv", "snapshot", "restore", str(self.directory / "backups")])
+        self.assertIn(command, server.run_to_end().stderr)
         self.assertEqual(list(server.directory.glob("data/twistedkv.db.[dh]*")), [])
 
 

@@ -30,7 +30,7 @@ SEED = crc32(NONCE)
 
 
 def prologue(metadata: bytes = b"meta", snapshot: int = 0) -> Record:
-    return RecordType.PROLOGUE, encode_prologue(metadata, SnapshotMeta(snapshot, 1), HardState())
+    return RecordType.PROLOGUE, encode_prologue(metadata, SnapshotMeta(snapshot, 1, ConfState((1,))), HardState())
 
 
 def append(first: int, count: int) -> Record:
@@ -67,6 +67,11 @@ class RecoveryTests(SynchronousTestCase):
         """The segments of these tests are read as long as their records fit together."""
         recovered = recover((1, [prologue(), append(1, 3)]), (4, [prologue(), append(4, 1), snapshot(2)]))
         self.assertEqual((recovered.metadata, recovered.snapshot.index, recovered.entries), (b"meta", 2, entries(3, 2)))
+
+    def test_entries_that_a_snapshot_has_replaced(self) -> None:
+        """The next segment shows that they are gone if the segment with the snapshot's index has been deleted."""
+        recovered = recover((5, [prologue(), append(5, 3), snapshot(3)]), (4, [prologue(snapshot=3), append(4, 1)]))
+        self.assertEqual((recovered.snapshot.index, recovered.entries), (3, entries(4, 1)))
 
     def test_records_that_do_not_fit(self) -> None:
         """A record that is malformed or does not continue the WAL is damage, even if it is the last one."""
