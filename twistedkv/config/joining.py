@@ -31,7 +31,7 @@ def is_replica(name: str, is_learner: bool) -> bool:
 
 
 def is_to_vote(name: str, issued: Iterable[Issued]) -> bool:
-    """Whether, by the newest invitation for this name, ``member add`` has added a learner in place of a voter."""
+    """Whether, by the newest invitation for this name, the member was added as a learner in place of a voter."""
     invitations = (each for each in issued if each.use == Issued.MEMBER_INVITATION and each.name == name)
     return max(((each.expires, each.promotes) for each in invitations), default=(0, False))[1]
 

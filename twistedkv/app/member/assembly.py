@@ -246,7 +246,7 @@ class _Assembly:
         """Start the register of certificates. A member that has joined by invitation then becomes a voter."""
         self._tree.add("certificate-register", self._managed.keeper)
         await self._tree.start_children()
-        if asks_for_vote(self._config, self._member.state.applier.register.all_issued()):
+        if asks_for_vote(self._config):
             await self._managed.become_voter()
 
     def include_metrics(self) -> None:

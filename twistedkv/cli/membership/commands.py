@@ -89,8 +89,7 @@ def add(arguments: tuple[str, ...], peer_urls: str, learner: bool, replica: bool
     show_added(response, name, peer_urls, replica)
     if is_deferred:
         click.echo(
-            f"\nTo keep the quorum, {name} is a learner until it has caught up. It is then promoted automatically, "
-            f"unless it is etcd; for that, run `tkv member promote {response.member.ID:x}`.",
+            f"\nTo keep the quorum, {name} is a learner until it has caught up. It is then promoted automatically.",
             err=True,
         )
     offer.show(response.members, replica=replica, stays_learner=learner and not replica)

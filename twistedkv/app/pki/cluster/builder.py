@@ -125,6 +125,7 @@ def build_certificates(
         others=others,
         random=random,
         span=span,
+        promote=reconfiguration.promote_here,
     )
     keeper = Keeper(
         clock=member.reactor,

@@ -6,7 +6,7 @@ keys. The file that says that the member has joined is saved last.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
@@ -19,10 +19,9 @@ from twistedkv.app.pki.files.directory import Certificates, make_home, own_key
 from twistedkv.app.pki.files.issuing import LOOPBACK
 from twistedkv.app.platform import Platform
 from twistedkv.config.invitations import Joined
-from twistedkv.config.joining import is_to_vote
 from twistedkv.config.options import Config
 from twistedkv.errors import Code, KVError, NotLearnerError, TooManyLearnersError, UnhealthyError
-from twistedkv.pb.certificates_pb2 import Invitation, Issued, RedeemRequest, RedeemResponse
+from twistedkv.pb.certificates_pb2 import Invitation, RedeemRequest, RedeemResponse
 from twistedkv.privatefiles import replace_file
 from twistedkv.protocols.tls.issued import signing_request
 from twistedkv.server.bootstrap.founding import BootstrapError
@@ -105,16 +104,10 @@ def remember_address(config: Config) -> None:
         replace_file(Joined.file(config.data_dir), replace(joined, address=config.address).encoded())
 
 
-def asks_for_vote(config: Config, issued: Iterable[Issued] = ()) -> bool:
-    """Whether a learner has itself promoted. A replica whose option is merely missing does not.
-
-    Args:
-        issued: the register's records. ``member add`` notes there that it has added a learner in place of a voter.
-    """
-    if config.replica:
+def asks_for_vote(config: Config) -> bool:
+    """Whether a learner has itself promoted. A replica whose option is merely missing does not."""
+    if config.join is None or config.replica or config.join.invitation.stays_learner:
         return False
-    if config.join is None or config.join.invitation.stays_learner:
-        return is_to_vote(config.name, issued)
     was_replica = config.join.invitation.is_replica or _replica_file(config).exists()
     return config.join.wants_vote or not was_replica
 

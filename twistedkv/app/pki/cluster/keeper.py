@@ -147,9 +147,11 @@ class Keeper(PeriodicTask, Collector):
         self._own.refuse_revoked()
 
     async def check(self) -> None:
-        """Make a step if one is due."""
+        """Make a step if one is due. The leader also promotes the learners whose invitations say so."""
         with suppress(RegisterChangedError):  # another member was faster, which is not worth a warning
             await self._lock.run(self._step_if_due)
+        if self.state is State.CURRENT and self._is_leader():
+            await self._duties.promote_learners()
 
     def report(self, error: BaseException) -> None:
         """Log why a step has failed."""

@@ -11,7 +11,8 @@ The clock may be wrong, so nothing that shuts a client out or deletes a record g
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from datetime import datetime, timedelta
 from random import Random
 from typing import Final
@@ -26,6 +27,7 @@ from twistedkv.app.pki.cluster.rotation import cross_signing, next_stage
 from twistedkv.app.pki.cluster.trust import Trust, refusal
 from twistedkv.app.pki.files.signing import BACKDATE, Issuer, is_due
 from twistedkv.app.pki.files.span import Span
+from twistedkv.config.joining import is_to_vote
 from twistedkv.errors import KVError
 from twistedkv.pb.certificates_pb2 import STEADY, TRUSTING, Authority, Record, Stage
 from twistedkv.protocols.tls.certificates import common_name
@@ -45,6 +47,7 @@ class LeaderDuties:
     Args:
         random: for the names of CAs; keys do not come from it.
         span: returns what the time may be.
+        promote: makes the learner with this ID a voter.
     """
 
     def __init__(
@@ -58,7 +61,9 @@ class LeaderDuties:
         others: OtherMembers,
         random: Random,
         span: Callable[[], Span],
+        promote: Callable[[int], Awaitable[object]],
     ) -> None:
+        self._promote = promote
         self._membership = membership
         self._register = register
         self._writer = writer
@@ -137,6 +142,13 @@ class LeaderDuties:
             return
         await self._advance(span)
         await self._forget_expired(span.reached)
+
+    async def promote_learners(self) -> None:
+        """Promote the learners that were added in place of voters, also if they have not used their invitation."""
+        for member in self._membership.listed():
+            if member.is_learner and member.name and is_to_vote(member.name, self._register.all_issued()):
+                with suppress(KVError):  # it has not caught up yet
+                    await self._promote(member.id)
 
     async def begin_replacement(self) -> None:
         """Create the next CA, unless the CA is already being replaced."""
