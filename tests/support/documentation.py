@@ -45,7 +45,7 @@ _COMMAND: Final = re.compile(r"(\S*/)?(tkv|twistedkv\w*|twistd|pip|make) ")
 _SERVES: Final = re.compile(
     r"ready to serve client requests|ready to receive web requests|serving DNS on|^(Press )?Ctrl-C", re.MULTILINE
 )
-_CHECKOUT: Final = ("Makefile", "constraints", "contrib", "docs", "pyproject.toml", "tap")  # what the commands use
+_CHECKOUT: Final = ("Makefile", "constraints", "contrib", "docs", "examples", "pyproject.toml", "tap")  # for commands
 _STATE: Final = ".exported"
 
 
