@@ -20,51 +20,54 @@ markdown_extensions:  # only what GitHub has, too
 nav:
   - Getting started:
       - Overview: README.md
+      - Installation: docs/install.md
       - Tutorial: docs/tutorial.md
       - Concepts: docs/concepts.md
-      - Installation: docs/install.md
-  - Using it:
+  - Guides:
       - Command line: docs/cli.md
-      - Console: docs/console.md
+      - Web console: docs/console.md
+      - HTTP API: docs/http.md
       - Python client: docs/client.md
       - Python recipes: docs/recipes.md
-      - HTTP API: docs/http.md
       - Service discovery: docs/services.md
-      - Files and variables: docs/settings.md
+      - Templates and environment variables: docs/settings.md
       - SQL: docs/sql.md
       - Testing: docs/testing.md
-  - Operating it:
-      - Clusters and certificates: docs/certificates.md
-      - Users and audit trail: docs/security.md
-      - Backup and restore: docs/backup.md
-      - Encryption: docs/encryption.md
-      - Monitoring: docs/monitoring.md
+      - Examples: examples/README.md
+  - Operations:
+      - Running a server: docs/running.md
+      - Clustering and high availability: docs/cluster.md
+      - Certificates: docs/certificates.md
+      - Authentication and encryption: docs/security.md
       - Quotas: docs/quotas.md
-      - Replicas: docs/replicas.md
-      - Database servers: docs/database-servers.md
-      - PostgreSQL: docs/postgresql.md
-      - MySQL and MariaDB: docs/mysql.md
+      - Backup and restore: docs/backup.md
+      - Monitoring: docs/monitoring.md
+      - PostgreSQL and MySQL: docs/databases.md
       - Helm chart: docs/helm.md
+      - Kubernetes datastore: docs/kubernetes.md
+      - Migrating from etcd: docs/from-etcd.md
       - Upgrading: docs/upgrading.md
       - Troubleshooting: docs/troubleshooting.md
-  - Instead of etcd:
-      - Replacing etcd: docs/from-etcd.md
-      - Differences: docs/differences.md
-      - Kubernetes: docs/kubernetes.md
-  - Extending it:
-      - Embedding: docs/embedding.md
-      - Storage plugins: docs/plugins.md
   - Reference:
       - Commands: docs/reference/commands.md
       - Server options: docs/configuration.md
-      - Python: docs/reference/python.md
-      - HTTP: docs/reference/http.md
+      - Python API: docs/reference/python.md
+      - HTTP API: docs/reference/http.md
+      - Service discovery: docs/reference/discovery.md
+      - Certificates: docs/reference/certificates.md
+      - Read replicas: docs/reference/replicas.md
+      - Backups: docs/reference/backup.md
+      - Databases: docs/reference/databases.md
+      - Failure handling: docs/reference/failures.md
       - Alerts and metrics: docs/reference/monitoring.md
       - Limits: docs/limits.md
       - Performance: docs/performance.md
-  - The project:
+      - Differences from etcd: docs/differences.md
+      - Embedding: docs/embedding.md
+      - Storage plugins: docs/plugins.md
       - Changelog: CHANGELOG.md
-      - Contributing: CONTRIBUTING.md
-      - Architecture: ARCHITECTURE.md
-      - Design: DESIGN.md
-      - Security model: SECURITY.md
+      - Development:
+          - Contributing: CONTRIBUTING.md
+          - Architecture: ARCHITECTURE.md
+          - Design decisions: DESIGN.md
+          - Security model: SECURITY.md

@@ -43,7 +43,8 @@ class WorstDayTests(DrillCase):
 
     def test_encrypted(self) -> None:
         """The bucket and the newest key are all that is left."""
-        verify, restore, start, invite = documented("Restore on new machines")
+        restore, start, invite = documented("Disaster recovery")
+        verify = f"tkv snapshot verify {PLACE} {KEYS} --max-age=3h"
         self.found(start, KEYS)
         self.live(self.machines, is_encrypted=True)
         self.assertIn("The CA can be restored", self.shell(verify, self.first))
@@ -55,8 +56,8 @@ class WorstDayTests(DrillCase):
 
     def test_without_encryption(self) -> None:
         """A copy of pki is needed as well. It is from after the new CA, but from before the last revocation."""
-        _, _, start, invite = documented("Restore on new machines")
-        (restore,) = documented("Without encryption")
+        restore, start, invite = documented("Disaster recovery")
+        restore = restore.replace(KEYS, "--ca=pki")
         self.found(start.replace(KEYS, ""), "")
         self.live(self.machines, is_encrypted=False)
         self.assertIn("--ca", self.shell(f"tkv snapshot verify {PLACE}", self.first))
@@ -70,7 +71,7 @@ class WorstDayTests(DrillCase):
 
     def test_standby_pair(self) -> None:
         """The database is lost, too. The process without files starts first, and still has the restored CA."""
-        restore, start = documented("A standby pair")
+        restore, start = documented("Restore a standby pair", "reference/backup.md")
         pair = [self.first, Machine("a", self.machines[1].address, self.machines[1].directory)]
         self.machines = pair
 

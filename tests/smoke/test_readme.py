@@ -8,7 +8,7 @@ from tests import ROOT
 from tests.support.documentation import DocumentationCase
 
 _PROGRAM = re.compile(r"^```python\n.*?^```$", re.DOTALL | re.MULTILINE)
-_WITH_CURL = re.compile(r"^```console\n\$ tkv curl .*?^```$", re.DOTALL | re.MULTILINE)
+_WITH_CURL = re.compile(r"^```console\n\$ curl .*?^```$", re.DOTALL | re.MULTILINE)
 _PRINTED = re.compile(r"print\(.*\)  # (.*\n)")  # the comment is the output
 
 

@@ -93,6 +93,12 @@ def blocks(page: str) -> Iterator[Block]:
         end = found.end()
 
 
+def section(page: str, heading: str) -> str:
+    """The text of a page in ``docs`` between a heading and the next one."""
+    text = (ROOT / "docs" / page).read_text()
+    return re.split(r"(?m)^##+ ", text.split(f"# {heading}\n")[1])[0]
+
+
 class DocumentationCase(ServerCase):
     """Runs pages, on free ports of this machine."""
 

@@ -30,14 +30,14 @@ def version() -> None:
 def show_help(names: tuple[str, ...]) -> None:
     """Show the help of a command, or a page of the manual.
 
-    WORDs name a subcommand, or select the section that has them in its title. Without arguments, list all commands and
+    WORDs name a subcommand, or select the section whose title contains them. Without arguments, lists all commands and
     pages.
 
     \b
     Examples:
       tkv help snapshot save
       tkv help tutorial
-      tkv help backup quorum
+      tkv help clustering quorum
     """
     from twistedkv.cli.manual import pages
 
@@ -93,7 +93,7 @@ def cluster(directory: Path, port: int | None) -> None:
     """Run a three-member test cluster on this machine.
 
     Prints how to connect to it, and how to kill and restart a member. Members that are already running keep running.
-    Ctrl-C stops all members and keeps their data.
+    Ctrl-C stops all members and keeps their data. For a cluster on several machines, see `tkv help clustering`.
     """
     from twistedkv.app.pki.files.directory import CertificateFileError
     from twistedkv.cli.localcluster import LocalCluster, LocalClusterError

@@ -1,4 +1,4 @@
-"""A cluster that is destroyed, and comes back by the commands of "Restore on new machines" in docs/backup.md.
+"""A cluster that is destroyed, and comes back by the commands of "Disaster recovery" in docs/backup.md.
 
 The commands have no options for ports. So each machine is a directory and a loopback address of its own, at which the
 usual ports are free.
@@ -20,8 +20,8 @@ from dataclasses import dataclass
 from http.client import HTTPException, HTTPSConnection
 from pathlib import Path
 
-from tests import ROOT
 from tests.support.clients.twistedkvctl import environment_at
+from tests.support.documentation import blocks, section
 from tests.support.encryption import OLD, write_keys
 from tests.support.servers.case import ServerCase
 from tests.support.servers.cluster import until
@@ -34,11 +34,9 @@ _PORTS = (2379, 2380)
 _FILES = {"cacert": "ca.crt", "cert": "client.crt", "key": "client.key"}
 
 
-def documented(heading: str) -> list[str]:
-    """The blocks of shell commands between a heading of docs/backup.md and the next one."""
-    page = (ROOT / "docs" / "backup.md").read_text()
-    section = re.split(r"(?m)^#+ ", page.partition(f"# {heading}\n")[2])[0]
-    return re.findall(r"^```sh\n(.*?)^```$", section, re.MULTILINE | re.DOTALL)
+def documented(heading: str, page: str = "backup.md") -> list[str]:
+    """The blocks of shell commands in a section of the manual."""
+    return [block.script for block in blocks(section(page, heading)) if block.is_commands]
 
 
 def _free_network() -> str:

@@ -517,7 +517,7 @@ class MachineTests(ServerCase):
 
 def _follow_manual(directory: Path) -> tuple[str, str, float]:
     """Returns what a member on loopback says to an invitation, the final members, and the time that they took."""
-    start, invite = [each.code for each in blocks((ROOT / "docs" / "certificates.md").read_text())][:2]
+    start, invite = [each.code for each in blocks((ROOT / "docs" / "cluster.md").read_text())][:2]
     invite = invite.splitlines()[0].removeprefix("$ ")
     machines = {name: Machine(number) for number, name in enumerate("abc", 1)}
 

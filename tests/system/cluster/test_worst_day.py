@@ -13,7 +13,7 @@ from twistedkv.server.backup.archive import Archive, place_at
 class WorstDayTests(DrillCase):
     def test_trust_does_not_go_back(self) -> None:
         """The data is from before all clients, but the current CA, the revocations and invitations are back."""
-        _, restore, start, _ = documented("Restore on new machines")
+        restore, start, _ = documented("Disaster recovery")
         first = self.machines[0]
         self.serve(start, first)
         first.wait_for("wrote a backup")

@@ -8,15 +8,19 @@ from typing import Final
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import ROOT
-from tests.support.documentation import Block, DocumentationCase, blocks
+from tests.support.documentation import Block, DocumentationCase, blocks, section
 from tests.support.programs import require
+from tests.support.servers.cluster import until
+from tests.support.servers.processes import HANG_S
 
-PAGES: Final = {path.name: path.read_text() for path in (ROOT / "docs").glob("*.md")}
+_DOCS: Final = ROOT / "docs"
+PAGES: Final = {path.relative_to(_DOCS).as_posix(): path.read_text() for path in _DOCS.rglob("*.md")}
 WITH_A_MEMBER: Final = ("troubleshooting.md", "sql.md", "cli.md", "console.md")
 
 # The commands on these pages need other programs, passwords, several releases or much time. These modules test them.
 RUN_BY: Final = {
-    "backup.md": "tests/long/test_drills.py",
+    "backup.md": "tests/system/docs/test_backup_page.py",
+    "cluster.md": "tests/system/docs/test_cluster_page.py",
     "from-etcd.md": "tests/compat/tools/test_from_etcd_page.py",
     "http.md": "tests/system/docs/test_http_page.py",
     "install.md": "tests/install/test_packaging.py",
@@ -24,6 +28,7 @@ RUN_BY: Final = {
     "mysql.md": "tests/mysql/test_setup_page.py",
     "plugins.md": "tests/system/process/test_plugins.py",
     "postgresql.md": "tests/postgresql/test_setup_page.py",
+    "reference/backup.md": "tests/system/docs/test_backup_page.py",
     "security.md": "tests/system/cli/test_profiles.py",
     "services.md": "tests/system/docs/test_services_page.py",
     "tutorial.md": "tests/system/docs/test_tutorial.py",
@@ -35,10 +40,13 @@ class PageTests(DocumentationCase):
     """The pages whose commands need nothing but a terminal."""
 
     def test_certificates(self) -> None:
-        """A member replaces its CA, and one with certificates made by hand takes them over."""
-        for part in PAGES["certificates.md"].split("## Certificates made by hand"):
-            self.run_page(part)
-            self.stop_servers()  # the next member has the same peer port here
+        """A client is invited and revoked, and the CA is rotated."""
+        self.run_page(PAGES["certificates.md"])
+        self.assertTrue((self.directory / "shop-certs/client.key").exists())
+
+    def test_reference_certificates(self) -> None:
+        """A member with manually created certificates adopts their CA."""
+        self.run_page(PAGES["reference/certificates.md"])
         self.assertTrue((self.directory / "data-d/pki/ca.key").exists())
 
     def test_pages_with_a_member(self) -> None:
@@ -49,14 +57,26 @@ class PageTests(DocumentationCase):
         program.write_text("#!/bin/sh\n")
         program.chmod(0o755)
         self.run_block(Block("", "sh", "twistedkv --data-dir=data\n"))
-        self.run_block(Block("", "sh", "tkv put greeting hello\nexport VISUAL='sed -i s/7/6/'\n"))
+        self.run_block(Block("", "sh", "tkv put greeting hello\nexport VISUAL='sed -i s/dark/light/'\n"))
         for name in WITH_A_MEMBER:
             self.run_page(PAGES[name])
-        self.run_block(Block("", "console", "$ tkv get staging/web --print-value-only\n192.0.2.6\n"))
+        self.run_block(Block("", "console", "$ tkv get staging/theme --print-value-only\nlight\n"))
 
-    def test_configuration(self) -> None:
-        """A member in the foreground, and one in the background."""
-        self.run_page(PAGES["configuration.md"])
+    def test_running(self) -> None:
+        """A server starts from flags, from a file, as a daemon of twistd, and from the application file."""
+        self.run_page(section("running.md", "Running a server"))
+        self.stop_servers()
+        self.run_page(section("running.md", "Use a configuration file"))
+        self.assertTrue((self.directory / "kv-data/twistedkv.db").exists())
+        self.stop_servers()
+        start, stop, from_file = blocks(section("running.md", "Run with twistd"))
+        pid_file = self.directory / "kv.pid"
+        self.addCleanup(lambda: pid_file.exists() and self.run_block(stop))
+        self.run_block(start)
+        self.run_block(stop)
+        until("the daemon has stopped", lambda: not pid_file.exists(), HANG_S)
+        self.run_block(from_file)
+        self.run_block(Block("", "console", "$ tkv get greeting --print-value-only\nhello\n"))
 
     def test_settings(self) -> None:
         """A program gets a key as a variable."""
@@ -69,9 +89,9 @@ class PageTests(DocumentationCase):
         self.run_block(Block("", "sh", "tkv user add root:pw\ntkv auth enable\nexport TWISTEDKVCTL_USER=root:pw\n"))
         self.run_page(PAGES["quotas.md"])
 
-    def test_replicas(self) -> None:
+    def test_reference_replicas(self) -> None:
         """Two replicas share a port, and serve writes and reads there."""
-        self.run_page(PAGES["replicas.md"].replace("tkv member invite", "tkv member invite --local"))
+        self.run_page(PAGES["reference/replicas.md"].replace("tkv member invite", "tkv member invite --local"))
 
     def test_monitoring(self) -> None:
         """Prometheus starts with the configuration and the alerts."""
@@ -86,7 +106,7 @@ class CompletenessTests(SynchronousTestCase):
         with_commands = {
             name for name, page in PAGES.items() if any(each.is_commands and not each.excluded for each in blocks(page))
         }
-        own = {name for name in PAGES if hasattr(PageTests, f"test_{name.removesuffix('.md')}")}
+        own = {name for name in PAGES if hasattr(PageTests, f"test_{name.removesuffix('.md').replace('/', '_')}")}
         self.assertEqual(with_commands - own - {*WITH_A_MEMBER, *RUN_BY}, set())
         self.assertEqual([path for path in RUN_BY.values() if not (ROOT / path).exists()], [])
 

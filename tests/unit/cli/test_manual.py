@@ -51,7 +51,13 @@ class HelpTests(SynchronousTestCase):
     def test_beginning_of_a_word(self):
         """It is enough, and the other sections that match are named."""
         self.assertEqual(self.output("help", "concepts", "lease"), self.output("help", "concepts", "leases"))
-        self.assertIn("Restore on new machines", self.output("help", "backup", "restore").splitlines()[-1])
+        self.assertIn("Point-in-time recovery", self.output("help", "backup", "recov").splitlines()[-1])
+
+    def test_page_with_the_name_of_a_command(self):
+        """The command keeps its name, and the page has another one, also in links to it."""
+        self.assertEqual(self.output("help", "cluster"), self.output("cluster", "--help"))
+        self.assertEqual(self.output("help", "docs/cluster.md"), self.output("help", "clustering"))
+        self.assertIn("`tkv help clustering add-read-replicas`", self.output("help", "concepts"))
 
     def test_reference(self):
         self.assertEqual(self.output("help", "python", "Pairs"), self.output("help", "reference/python", "pairs"))

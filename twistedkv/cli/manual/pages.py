@@ -17,6 +17,7 @@ from twistedkv.cli.terminal import is_rich
 
 _INSTALLED: Final = Path(__file__).with_name("docs")
 _IN_CHECKOUT: Final = Path(__file__).resolve().parents[3] / "docs"
+_RENAMED: Final = {"cluster": "clustering"}  # `tkv help cluster` shows the command with that name
 
 _FENCE: Final = r"^```.*?^```$"  # is matched first, so that nothing in a block of code counts
 _HEADING: Final = re.compile(rf"{_FENCE}|^(#+) ([^\n]+)$", re.DOTALL | re.MULTILINE)
@@ -39,7 +40,7 @@ def pages() -> dict[str, Path]:
     """The file of each page by its name, such as ``backup`` or ``reference/python``."""
     directory = _INSTALLED if _INSTALLED.is_dir() else _IN_CHECKOUT
     found = {path.relative_to(directory).with_suffix("").as_posix(): path for path in directory.rglob("*.md")}
-    return dict(sorted(found.items()))
+    return dict(sorted((_RENAMED.get(name, name), path) for name, path in found.items()))
 
 
 def page_name(typed: str) -> str | None:
@@ -47,7 +48,9 @@ def page_name(typed: str) -> str | None:
 
     ``python`` also means ``reference/python``.
     """
-    name = typed.lower().removeprefix("docs/").removesuffix(".md")
+    name = typed.lower().removeprefix("docs/")
+    if name.endswith(".md"):
+        name = _name_of_file(name)
     return next((each for each in (name, f"reference/{name}") if each in pages()), None)
 
 
@@ -107,6 +110,11 @@ def print_or_page(lines: str) -> None:
         click.echo(lines, nl=False)
 
 
+def _name_of_file(path: str) -> str:
+    name = path.removesuffix(".md")
+    return _RENAMED.get(name, name)
+
+
 def _words(text: str) -> set[str]:
     return set(re.findall(r"\w+", text.lower().replace("'", "")))
 
@@ -125,5 +133,5 @@ def _for_terminal(page: str, found: re.Match[str]) -> str:
     if "://" in target:
         return found[0]
     path, _, anchor = target.partition("#")
-    name = posixpath.normpath(posixpath.join(posixpath.dirname(page), path)).removesuffix(".md")
+    name = _name_of_file(posixpath.normpath(posixpath.join(posixpath.dirname(page), path)))
     return f"{text} (`{f'tkv help {name} {anchor}'.strip()}`)" if name in pages() else text

@@ -1,0 +1,42 @@
+"""The commands in docs/backup.md and docs/reference/backup.md work.
+
+The modules named ``test_worst_day`` run those for disaster recovery.
+"""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime, timedelta
+
+from tests.support.documentation import Block, DocumentationCase, section
+from tests.support.servers.cluster import until
+from tests.support.servers.processes import HANG_S
+
+
+class BackupPageTests(DocumentationCase):
+    def check_old_client(self, host: str, value: str = "hello") -> None:
+        """Check that a certificate from before the restore reads the restored key."""
+        files = "--cacert=saved-pki/ca.crt --cert=saved-pki/client.crt --key=saved-pki/client.key"
+        command = f"tkv --endpoints=https://{host}:2379 {files} get greeting"
+        self.run_block(Block("", "console", f"$ {command}\ngreeting\n{value}\n"))
+
+    def test_from_a_file(self) -> None:
+        """A member is saved and restored, and the same file becomes a cluster of three. Clients keep their access."""
+        self.run_page(section("backup.md", "Back up and restore one member"))
+        self.check_old_client("127.0.0.1")
+        self.stop_servers()
+        self.run_page(section("reference/backup.md", "Restore several members from a file"))
+        self.check_old_client("127.0.0.3")
+
+    def test_point_in_time_recovery(self) -> None:
+        """Automatic backups pass the verification, and restore a value that no snapshot contains."""
+        self.run_page(section("backup.md", "Back up and restore one member"))
+        self.run_page(section("backup.md", "Enable automatic backups"))
+        until("a backup is written", lambda: any(self.directory.glob("backups/*.db")), HANG_S)
+        self.run_page(section("backup.md", "Verify your backups"))
+        self.run_block(Block("", "sh", "tkv put greeting wanted\n"))
+        wanted = datetime.now(UTC) + timedelta(seconds=2)
+        until("that time has passed", lambda: datetime.now(UTC) > wanted + timedelta(seconds=1))
+        self.run_block(Block("", "sh", "tkv put greeting mistake\n"))
+        recovery = section("backup.md", "Point-in-time recovery")
+        self.run_page(recovery.replace("1 minute ago", f"{wanted:%Y-%m-%dT%H:%M:%SZ}"))
+        self.check_old_client("127.0.0.1", "wanted")
