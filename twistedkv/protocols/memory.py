@@ -8,8 +8,8 @@ from typing import Final, NamedTuple, Protocol
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.logger import Logger
 
-MAX_REQUEST_MEMORY_BYTES: Final = 512 << 20
-MAX_STALLED_BYTES: Final = 512 << 20
+MAX_REQUEST_MEMORY_BYTES: Final = 512 << 20  # of all clients; beyond it, the largest connection is closed
+MAX_STALLED_BYTES: Final = 512 << 20  # of unread responses; beyond it, the largest connections are closed
 UNCOUNTED_BYTES: Final = 128 << 10  # a connection that needs no more is neither counted nor closed
 CHECK_INTERVAL_S: Final = 1.0
 STALLED_CHECKS: Final = 2  # in a row without progress; then a client counts as stalled

@@ -1,10 +1,10 @@
-"""The figures of the buffers in docs/limits.md are those of the code.
+"""The figures in docs/limits.md are those of the code.
 
-To add a buffer, add a row to a table there, and name the constant after each figure of its limit::
+The page lists only limits that users hit. Name the constant after each figure in a column "Limit"::
 
-    | lines that wait | 32 MiB<!-- app.member.auditfile.MAX_UNWRITTEN_BYTES --> | Further ones are dropped. |
+    | Pending writes | 128 MiB<!-- server.core.proposals.MAX_WAITING_BYTES --> | `too many requests` |
 
-For the default of a dataclass, name the class and the field.
+For the default of a dataclass, name the class and the field. A figure in the text can name its constant, too.
 """
 
 from __future__ import annotations
@@ -18,16 +18,16 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import ROOT
 
-_TABLE: Final = re.compile(r"^\|[^|]*\| limit \|.*\n((?:\|.*\n)+)", re.MULTILINE)
+_PAGE: Final = (ROOT / "docs" / "limits.md").read_text()
+_TABLE: Final = re.compile(r"^\|[^|]*\| Limit \|.*\n((?:\|.*\n)+)", re.MULTILINE)
 _LIMIT_CELL: Final = re.compile(r"^\|[^|]*\|([^|]*)\|", re.MULTILINE)
 _FIGURE: Final = re.compile(r"(?P<number>\d+(?:,\d{3})*)(?: (?P<unit>[KMG]iB|hours))?(?:<!-- (?P<name>[\w.]+) -->)?")
 _UNITS: Final = {None: 1, "KiB": 1 << 10, "MiB": 1 << 20, "GiB": 1 << 30, "hours": 3600}
 
 
 def _figures() -> list[re.Match[str]]:
-    """The figures in the column "limit" of all tables. The names of the v2 API and of HTTP/2 are not figures."""
-    rows = "".join(_TABLE.findall((ROOT / "docs" / "limits.md").read_text()))
-    cells = [re.sub(r" v2 |HTTP/2", " ", cell) for cell in _LIMIT_CELL.findall(rows)]
+    """The figures in the column "Limit" of all tables."""
+    cells = _LIMIT_CELL.findall("".join(_TABLE.findall(_PAGE)))
     return [figure for cell in cells for figure in _FIGURE.finditer(cell)]
 
 
@@ -40,13 +40,13 @@ def _value_of(name: str) -> object:
 class LimitsPageTests(SynchronousTestCase):
     def test_each_figure_names_its_constant(self) -> None:
         """Otherwise nothing would keep it true."""
-        self.assertGreater(len(_figures()), 50)
+        self.assertGreater(len(_figures()), 20)
         self.assertEqual([figure.string for figure in _figures() if not figure["name"]], [])
 
     def test_figures_equal_their_constants(self) -> None:
         """A limit that is changed, renamed or removed must be changed in the manual, too."""
         wrong = []
-        for figure in _figures():
+        for figure in _FIGURE.finditer(_PAGE):
             documented = int(figure["number"].replace(",", "")) * _UNITS[figure["unit"]]
             if figure["name"] and documented != _value_of(figure["name"]):
                 wrong.append(f"{figure[0]} is {_value_of(figure['name'])}")

@@ -12,7 +12,7 @@ from twistedkv.raft.log import payload_bytes
 from twistedkv.raft.messages import Entry
 from twistedkv.server.backup.changes import Applied
 
-MAX_BYTES: Final = 64 << 20
+MAX_BYTES: Final = 64 << 20  # beyond it, the oldest entries are dropped, which leaves a gap in the backups
 ENTRY_BYTES: Final = 160  # memory of an entry without its data
 BATCH_BYTES: Final = 240  # memory of a batch without its entries
 

@@ -25,7 +25,7 @@ from twistedkv.storage.wal.base import DurableWAL
 from twistedkv.turns import Slicer
 from twistedkv.waiting.repeatederror import RepeatedError
 
-CATCH_UP_BYTES = 16 << 20
+CATCH_UP_BYTES = 16 << 20  # of applied entries kept for followers; one that needs older entries gets a snapshot
 WAL_BYTES = 256 << 20  # the WAL is truncated after this size even if it has few entries
 REMOTE_WAL_BYTES = 16 << 20  # the limit for a WAL on a server, which a standby must read before it can take over
 # Applying pauses if the WAL has grown by this much and cannot be truncated. Entries that change little do not fill the

@@ -15,7 +15,7 @@ from twisted.logger import Logger
 from twistedkv.protocols.rpc import Call
 from twistedkv.state.watch.events import Response
 
-BACKLOG_BYTES = 512 << 20
+BACKLOG_BYTES = 512 << 20  # of unread events; beyond it, the stream that has been full longest ends
 
 _log = Logger()
 

@@ -14,7 +14,7 @@ from twistedkv.storage.mvcc.store import ChangeSet, KeyChange
 
 RECENT_REVISIONS = 10_000
 RECENT_BYTES = 16 << 20
-PENDING_BYTES = 64 << 20
+PENDING_BYTES = 64 << 20  # of undelivered changes; beyond it, watches read them from the database
 BATCH_BYTES = 4 << 20  # a batch, which is delivered together, ends with the revision that reaches this
 CHANGE_BYTES = 200  # approximate memory of a change, in addition to its pairs
 

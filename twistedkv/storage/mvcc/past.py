@@ -21,7 +21,7 @@ from twistedkv.storage.mvcc.chunks import CREATE_REVISION, KEY_BYTES, REVISION, 
 from twistedkv.storage.mvcc.fetching import OldRange, key_at, keys_at, rewind
 from twistedkv.storage.mvcc.index import Extent, KeyIndex
 
-DELETED_BYTES = 64 << 20
+DELETED_BYTES = 64 << 20  # beyond it, the oldest are forgotten, and reads of their revisions use the database
 DELETED_RUNS = 10_000  # a read examines all that are newer than its revision, in about a millisecond
 
 _MEASURED_KEYS: Final = 2_000  # of a delete; the size of further ones is estimated, so that it remains a short step
