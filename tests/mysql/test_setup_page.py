@@ -1,11 +1,11 @@
-"""The commands in ``docs/mysql.md`` work."""
+"""The commands for MySQL in ``docs/databases.md`` work."""
 
 from __future__ import annotations
 
-from tests import ROOT
 from tests.support.documentation import DocumentationCase, blocks
 from tests.support.mysql import Server, run
 from tests.support.servers.cluster import until
+from twistedkv.cli.manual.pages import find_sections
 
 
 class SetupPageTests(DocumentationCase):
@@ -14,12 +14,13 @@ class SetupPageTests(DocumentationCase):
         server = Server()
         self.addCleanup(server.remove)
         self.addCleanup(self.stop_servers)  # before the database is gone
-        page = (ROOT / "docs" / "mysql.md").read_text()
+        anchors = ("use-mysql-or-mariadb", "mysql-and-mariadb")
+        page = "".join(find_sections("databases", [anchor])[0].text for anchor in anchors)
         page = page.replace("--host=db.example.com", f"--no-defaults --host=127.0.0.1 --port={server.port}")
         page = page.replace("db.example.com", f"127.0.0.1:{server.port}")
         (setup,) = (block.code for block in blocks(page) if block.language == "sql")
         run(server.url, *setup.splitlines())
-        before, heading, after = page.partition("## Dump and restore")
+        before, heading, after = page.partition("### MySQL and MariaDB")
         self.run_page(before)
         until("the tables have the member", lambda: run(server.url, "SELECT 1 FROM kv.bucket_members"))
         self.run_page(heading + after)

@@ -163,20 +163,21 @@ class DocumentedUserTests(CommandCase):
         return shown.decode()
 
     def test_documented_commands(self) -> None:
-        """The commands in docs/security.md work in their order, exactly as written."""
+        """The commands for users in docs/security.md work in their order, exactly as written."""
         server = OwnCertificatesProcess(self.directory / "member")
         self.addCleanup(server.kill9)
         server.start()
         variables = {**self.environment(), "TWISTEDKVCTL_ENDPOINTS": server.address}
         self.patch(self, "environment", lambda: variables)
-        page = (ROOT / "docs" / "security.md").read_text()
+        page = (ROOT / "docs" / "security.md").read_text().partition("## Encrypt data at rest")[0]
         lines = [line for block in re.findall(r"(?s)```sh\n(.*?)```", page) for line in block.splitlines()]
         self.assertGreater(len(lines), 8)
+        shown = {}
         for line in lines:
             if " login " in line:
                 del variables["TWISTEDKVCTL_ENDPOINTS"]  # which would go before what is saved
-            shown = self.type_in(line.replace("127.0.0.1:2379", server.address), "secret")
-        self.assertEqual(shown.split(), ["ann", "root"])
+            shown[line] = self.type_in(line.replace("127.0.0.1:2379", server.address), "secret")
+        self.assertEqual(shown["tkv user list"].split(), ["ann", "root"])
 
 
 class URLTests(SynchronousTestCase):
