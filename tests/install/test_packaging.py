@@ -137,7 +137,7 @@ class InstallPageTests(DocumentationCase):
 
 class PluginTests(InstallCase):
     def test_plugin_of_the_documentation(self) -> None:
-        """A storage plugin in ``contrib/plugins`` can be installed beside twistedkv, tested, and used."""
+        """A storage plugin in ``examples/plugins`` can be installed beside twistedkv, tested, and used."""
         project = self.directory / "project"
         copy_plugin("lmdb", project)
         self.make_environment(sys.executable)

@@ -1,4 +1,4 @@
-"""The plugin with a log in ``contrib/plugins``, with each driver: a server that crashes, and a suspended process."""
+"""The plugin with a log in ``examples/plugins``, with each driver: a server that crashes, and a suspended process."""
 
 from __future__ import annotations
 

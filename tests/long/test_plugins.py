@@ -1,4 +1,4 @@
-"""The SQL plugins of ``contrib/plugins`` with each driver: the contract, kills, encryption and ``tkv storage``."""
+"""The SQL plugins of ``examples/plugins`` with each driver: the contract, kills, encryption and ``tkv storage``."""
 
 from __future__ import annotations
 

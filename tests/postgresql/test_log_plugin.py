@@ -1,4 +1,4 @@
-"""The plugin with a log in ``contrib/plugins``. ``tests/long/test_log_plugin.py`` has more drivers and faults."""
+"""The plugin with a log in ``examples/plugins``. ``tests/long/test_log_plugin.py`` has more drivers and faults."""
 
 from __future__ import annotations
 

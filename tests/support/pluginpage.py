@@ -1,4 +1,4 @@
-"""The storage plugins in ``contrib/plugins``, which ``docs/plugins.md`` describes."""
+"""The storage plugins in ``examples/plugins``, which ``docs/plugins.md`` describes."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Final
 
 from tests import ROOT
 
-PLUGINS: Final = ROOT / "contrib" / "plugins"
+PLUGINS: Final = ROOT / "examples" / "plugins"
 
 
 def source_of(name: str) -> str:

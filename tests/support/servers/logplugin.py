@@ -1,4 +1,4 @@
-"""The plugin of ``contrib/plugins`` that keeps the log in PostgreSQL, with a driver that twistedkv does not use."""
+"""The plugin of ``examples/plugins`` that keeps the log in PostgreSQL, with a driver that twistedkv does not use."""
 
 from __future__ import annotations
 

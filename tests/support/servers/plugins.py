@@ -1,4 +1,4 @@
-"""Installs a storage plugin of ``contrib/plugins``, and uses it as its author would."""
+"""Installs a storage plugin of ``examples/plugins``, and uses it as its author would."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ class PluginCase(EncryptionCase):
     """Installs the plugin into a directory beside the packages of this environment, which need not be copied."""
 
     def install(self, name: str) -> None:
-        """Install the package in this directory of ``contrib/plugins``."""
+        """Install the package in this directory of ``examples/plugins``."""
         self.project, self.packages = self.directory / "project", self.directory / "packages"
         copy_plugin(name, self.project)
         offline = ("--no-deps", "--no-index", "--no-build-isolation")

@@ -1,4 +1,4 @@
-"""The commands in docs/http.md, and the scripts in contrib/http, work with the real curl, Node.js and nginx."""
+"""The commands in docs/http.md, and the scripts in examples/http, work with the real curl, Node.js and nginx."""
 
 from __future__ import annotations
 
@@ -74,7 +74,7 @@ class _PageCase(DocumentationCase):
         for block in blocks(PAGE):
             for name in _FILE_NAME.findall(block.before):
                 (self.directory / name).write_text(self.localized(block.code))
-        for script in (ROOT / "contrib" / "http").iterdir():
+        for script in (ROOT / "examples" / "http").iterdir():
             (self.directory / script.name).write_text(self.localized(script.read_text()))
         self.start_member()
 

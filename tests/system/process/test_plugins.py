@@ -1,4 +1,4 @@
-"""The storage plugins in ``contrib/plugins`` work. ``make test-install`` also installs one beside the wheel.
+"""The storage plugins in ``examples/plugins`` work. ``make test-install`` also installs one beside the wheel.
 
 The one for a server is tested in ``tests/postgresql/test_plugin.py``, and DuckDB in ``tests/long/test_plugins.py``.
 """

@@ -1,4 +1,4 @@
-"""The base class for backends on ordered databases, tested with the plugin in ``contrib/plugins/lmdb``.
+"""The base class for backends on ordered databases, tested with the plugin in ``examples/plugins/lmdb``.
 
 :mod:`tests.system.process.test_plugins` runs the contract on that plugin.
 """
