@@ -3,6 +3,7 @@
 #
 # Waits for the lock NAME, and runs COMMAND. If the lock is lost, it stops COMMAND, and exits with status 76. The lock
 # is a key that expires, with its holder's name as the value. Needs request.sh in the same directory.
+# Waiters are not served in order. These locks and those of `tkv lock` do not exclude each other.
 #
 # Without a successful heartbeat, the script sends SIGTERM to the job well before the key can expire. But no lock can
 # stop a job that ignores this signal, or whose script is killed or suspended. If that matters, pass the number in $held

@@ -37,7 +37,7 @@ class AsOwner(OnMySQL):
 
 
 def _quoted(statement: str) -> str:
-    return re.sub(r"\bkeys?\b", r"`\g<0>`", statement)
+    return re.sub(r"(?<!`)\bkeys?\b", r"`\g<0>`", statement)
 
 
 class ViewTests(ViewCases, AsOwner, SynchronousTestCase):

@@ -1,4 +1,4 @@
-"""The plugin for a server in ``examples/plugins``, whose dialect has the portable defaults, with two foreign drivers."""
+"""The server plugin in ``examples/plugins``, whose dialect has the portable defaults, with two foreign drivers."""
 
 from __future__ import annotations
 

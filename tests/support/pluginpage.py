@@ -6,9 +6,9 @@ import shutil
 from pathlib import Path
 from typing import Final
 
-from tests import ROOT
+from tests.support.examplefiles import EXAMPLES
 
-PLUGINS: Final = ROOT / "examples" / "plugins"
+PLUGINS: Final = EXAMPLES / "plugins"
 
 
 def source_of(name: str) -> str:

@@ -19,6 +19,7 @@ from urllib.request import urlopen
 
 from tests import ROOT
 from tests.support.documentation import DocumentationCase, blocks
+from tests.support.examplefiles import example
 from tests.support.pauses import Pauses
 from tests.support.programs import require
 from tests.support.servers.cluster import until
@@ -29,6 +30,7 @@ _AIM_S: Final = 2.0  # for an instance to be gone, in addition to the intervals
 _PROMETHEUS_S: Final = 11.0  # its refresh_interval, and two queues that it empties every five seconds
 _RESTART_ROUNDS: Final = 5  # a round in which the machine has paused is repeated
 _PORTS: Final = (8080, 8081, 8082, 8083, 8084, 8085, 8500, 8600)
+PAGE: Final = (ROOT / "docs" / "services.md").read_text()
 
 
 class ServicesPageCase(DocumentationCase):
@@ -58,10 +60,12 @@ class ServicesPageCase(DocumentationCase):
         return usual | endpoints | {"PATH": f"{self.home}{os.pathsep}{usual['PATH']}"}
 
     def follow_page(self) -> None:
-        """Run all blocks. Most servers do not say when they are ready, so this asks them."""
-        text = (ROOT / "docs/services.md").read_text()
-        page = [each for each in blocks(text) if each.is_commands and not each.excluded]
-        member, first, second, third, nginx, render, serve, prometheus, *others = page
+        """Run the walk-through. Most servers do not say when they are ready, so this asks them."""
+        for path in example("services/nginx.conf.j2"), example("services/prometheus.yml"):
+            (self.directory / path.name).write_text(self.localized(path.read_text()))
+        page = [each for each in blocks(PAGE) if each.is_commands and not each.excluded]
+        member, first, second, third, listing, nginx, render, curl, serve, dig, as_json, prometheus, *others = page
+        self.other_blocks = others  # these change the instances
         self.run_block(replace(member, code=member.code.partition("twistedkv")[0]) if self.server else member)
         self._scripts = {8081: first.script, 8082: second.script, 8083: third.script}
         self._instances = {port: self.register(script) for port, script in self._scripts.items()}
@@ -72,7 +76,7 @@ class ServicesPageCase(DocumentationCase):
         until("nginx answers", lambda: self.get(self.ports[8080], "/") == b"hello\n")
         _, render_log = self._spawn(render.script)  # only now, because it reloads nginx
         self._reader_logs = (serve_log, render_log)
-        for block in others:
+        for block in listing, curl, dig, as_json:
             self.run_block(block)
 
     def register(self, script: str) -> subprocess.Popen[bytes]:

@@ -1,20 +1,23 @@
-"""The queries in ``docs/sql.md`` have the results that their titles promise, in every database."""
+"""The queries in ``docs/sql.md`` and ``examples/sql`` have the results that they promise, in every database."""
 
 from __future__ import annotations
 
-import re
 from collections.abc import Mapping
 
 from tests import ROOT
+from tests.support.documentation import blocks
+from tests.support.examplefiles import example
 from tests.support.storage.databases import Rows, WithBackend, with_unix_times
 from twistedkv.state.lease import GrantedLease, encode_record, record_key
 from twistedkv.storage.backend import Batch, Bucket
 from twistedkv.storage.contract import put, tombstone
 
 PAGE = ROOT / "docs" / "sql.md"
-# A title in bold, and the block of SQL that follows.
-QUERY = re.compile(r"^\*\*([^*]+)\*\*.*?^```sql\n(.+?)^```", re.MULTILINE | re.DOTALL)
-VARIANT = re.compile(r"^-- ([\w, ]+)\n((?:[^-].*\n)+)", re.MULTILINE)  # the databases, and the queries for them
+FILES = {
+    "SQLite": example("sql/sqlite.sql"),
+    "PostgreSQL": example("sql/postgresql.sql"),
+    "MySQL": example("sql/mysql.sql"),
+}
 
 HOLDER, WAITER, UNUSED = 0x694D81AAAAAAAA01, 0x7, 0x694D81AAAAAAAA03
 LOCKS = {HOLDER: f"/jobs/nightly/{HOLDER:x}", WAITER: f"/jobs/nightly/{WAITER:x}"}
@@ -43,30 +46,26 @@ class PageCases(WithBackend):
         leases = [GrantedLease(each, 60) for each in (HOLDER, WAITER, UNUSED)]
         self.backend.write(Batch(ROWS, {(Bucket.LEASES, record_key(each.id)): encode_record(each) for each in leases}))
         self.set_times({2: now - EARLIER_S, 8: now})
-        found = {title: with_unix_times(self.select(query)) for title, query in self._queries().items()}
-        for (title, rows), wanted in zip(found.items(), _results(now).values(), strict=True):
-            self.assertEqual(rows, wanted, title)
+        on_page = [block.code for block in blocks(PAGE.read_text()) if block.code.startswith("SELECT")]
+        for query, wanted in zip(on_page + self._queries_in_file()[:-2], _results(now).values(), strict=True):
+            self.assertEqual(with_unix_times(self.select(query)), wanted, query)
 
     def test_raw_keys(self) -> None:
         """The faster queries find the same."""
         self.backend.write(Batch(ROWS))
-        (block,) = re.findall(r"^```sql\n([^`]+ raw_key [^`]+)^```", PAGE.read_text(), re.MULTILINE)
-        one, prefix = self._variant(block).splitlines()
+        one, prefix = self._queries_in_file()[-2:]
         self.assertEqual(self.select(one), self.select("SELECT * FROM keys WHERE key = '/config/theme'"))
         self.assertCountEqual(self.select(prefix), self.select("SELECT * FROM keys WHERE key LIKE '/config/%'"))
         self.assertEqual(len(self.select(prefix)), 3)
 
-    def _queries(self) -> Mapping[str, str]:
-        """The query for this database by title. A block may have one for each database."""
-        blocks = dict(QUERY.findall(PAGE.read_text()))
-        return {title: self._variant(block) for title, block in blocks.items()}
-
-    def _variant(self, block: str) -> str:
-        return next((queries for names, queries in VARIANT.findall(block) if self.name in names), block)
+    def _queries_in_file(self) -> list[str]:
+        """The queries in this database's file, without their comments."""
+        lines = [line for line in FILES[self.name].read_text().splitlines(True) if not line.startswith("--")]
+        return "".join(lines).strip().split("\n\n")
 
 
 def _results(now: int) -> Mapping[str, Rows]:
-    """The result of each query, in the order of the page. The titles are not compared."""
+    """The result of each query, in the order of the page and then of the files. The titles are not compared."""
     earlier = now - EARLIER_S
     binary = "\\x" + "00" * 1000
     config = [("/config/lang", "de"), ("/config/photo", binary), ("/config/theme", "blue")]
@@ -77,11 +76,6 @@ def _results(now: int) -> Mapping[str, Rows]:
             (9, now, False, "blue"),
             (6, earlier, False, "dark"),
             (2, earlier, False, "light"),
-        ],
-        "What has changed in the last hour?": [
-            (8, "/old", None, True),
-            (9, "/config/theme", "blue", False),
-            (10, "/config/photo", binary, False),
         ],
         "What did all keys look like at revision 6?": past,
         "Which keys are the biggest?": [
@@ -98,6 +92,11 @@ def _results(now: int) -> Mapping[str, Rows]:
             (LOCKS[WAITER], 1, 15),
             ("/config/lang", 1, 14),
             ("/old", 2, 9),
+        ],
+        "What has changed in the last hour?": [
+            (8, "/old", None, True),
+            (9, "/config/theme", "blue", False),
+            (10, "/config/photo", binary, False),
         ],
         "How many keys are there below each first part of the path?": [("/config/", 3), ("/jobs/", 2)],
         "Who holds locks, and who waits for them?": [

@@ -17,11 +17,10 @@ from urllib.request import Request, urlopen
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.support.examplefiles import example
 from tests.support.servers.processes import HANG_S, free_ports
 from tests.system.docs.examples import PROGRAM, announced, localized, python_examples, variables_for
 from twistedkv import testing
-
-_CA_OVERRIDES = ("REQUESTS_CA_BUNDLE", "CURL_CA_BUNDLE")  # of requests, stronger than what its caller says
 
 
 def pasted(code: str) -> None:
@@ -48,10 +47,9 @@ class ExampleTests(SynchronousTestCase):
 
     def run_python(self, *arguments: str) -> list[str]:
         """Run a program that must succeed without errors, and return the lines it prints."""
-        environment = {name: text for name, text in os.environ.items() if name not in _CA_OVERRIDES}
         done = subprocess.run(
             [sys.executable, *arguments],
-            env=environment,
+            env=os.environ,
             capture_output=True,
             text=True,
             timeout=HANG_S,
@@ -75,32 +73,35 @@ class ExampleTests(SynchronousTestCase):
         """Run examples with common variables; the first one creates the client."""
         self.assertGreater(len(examples), 5)
         names: dict[str, Any] = {}
-        for example in examples:
-            pasted(example)
+        for code in examples:
+            pasted(code)
             printed = io.StringIO()
             with redirect_stdout(printed):
-                running = eval(compile(example, "client.md", "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT), names)
+                running = eval(compile(code, "client.md", "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT), names)
                 if isawaitable(running):
                     await asyncio.wait_for(running, HANG_S)
-            self.assertEqual(printed.getvalue().splitlines(), announced(example), example)
+            self.assertEqual(printed.getvalue().splitlines(), announced(code), code)
             names["kv"].channel.timeout_s = HANG_S  # this machine may be busy
         await names["kv"].close()
 
     def test_testing(self) -> None:
-        """Programs print what their comments claim, and tests pass."""
+        """The program prints what its comment claims, and the tests on the page and in the examples pass."""
+        visits, crash, options, program = python_examples("testing.md")
+        self.assertEqual(self.run_python("-c", program), announced(program))
+        outage, etcd3gw = example("testing/test_outage.py"), example("testing/test_etcd3gw.py")
+        self._pytest([visits, crash, outage.read_text(), etcd3gw.read_text()])
+        aetcd = example("testing/test_aetcd.py").read_text()
+        self.assertIn(options.removeprefix("import pytest\n"), aetcd)
+        self._pytest([aetcd])  # its options need a member, and so a session, of their own
+
+    def _pytest(self, modules: list[str]) -> None:
+        """Run modules that have one test each in one session."""
         directory = Path(self.mktemp()).absolute()
         directory.mkdir()
-        sessions: dict[bool, list[str]] = {}  # a test that sets options needs a member, and so a session, of its own
-        for number, code in enumerate(python_examples("testing.md")):
-            if "def test_" in code:
-                path = directory / f"test_{number}.py"
-                path.write_text(code)
-                sessions.setdefault("def etcd_options" in code, []).append(str(path))
-            else:
-                self.assertEqual(self.run_python("-c", code), announced(code))
-        for paths in sessions.values():
-            summary = self.run_python("-m", "pytest", "-q", "--no-header", f"--rootdir={directory}", *paths)[-1]
-            self.assertIn(f"{len(paths)} passed", summary)
+        for number, code in enumerate(modules):
+            (directory / f"test_{number}.py").write_text(code)
+        summary = self.run_python("-m", "pytest", "-q", "--no-header", f"--rootdir={directory}", str(directory))[-1]
+        self.assertIn(f"{len(modules)} passed", summary)
 
     TWISTD: Final = [sys.executable, "-c", "from twisted.scripts.twistd import run; run()", "--pidfile=", "-noy"]
 
@@ -124,7 +125,8 @@ class ExampleTests(SynchronousTestCase):
 
     def test_embedding(self) -> None:
         """The applications run until they are stopped, and the test passes."""
-        application, web, test = python_examples("embedding.md")
+        (application,) = python_examples("embedding.md")
+        web, test = example("embedding/board.tac").read_text(), example("embedding/test_greeting.py").read_text()
         directory = Path(self.mktemp()).absolute()
         directory.mkdir()
         ports = dict(zip(("2379", "2380", "8080"), free_ports(3), strict=True))

@@ -16,15 +16,25 @@ from urllib.parse import quote
 
 from tests import ROOT
 from tests.support.documentation import Block, DocumentationCase, blocks
+from tests.support.examplefiles import example
 from tests.support.programs import require
 from tests.support.servers.cluster import until
 from tests.support.servers.processes import HANG_S, free_ports
+from tests.system.docs.examples import announced, python_examples
 from twistedkv.client import BlockingClient
 
 PAGE: Final = (ROOT / "docs" / "http.md").read_text()
 
-_COMMAND: Final = re.compile(r"^\$ (?P<script>.*\n(?:> .*\n)*)(?P<output>(?:(?!\$ ).*\n)*)", re.MULTILINE)
-_FILE_NAME: Final = re.compile(r"\bas\s+`([\w.]+)`:\s*\Z")
+_COMMAND: Final = re.compile(r"^\$ (?P<script>.*\n(?:  .*\n)*)(?P<output>(?:(?!\$ ).*\n)*)", re.MULTILINE)
+_SCRIPTS: Final = (
+    example("http/follow.sh"),
+    example("http/health.py"),
+    example("http/lock.sh"),
+    example("http/request.sh"),
+    example("http/visits.mjs"),
+    example("http/visits.py"),
+)
+_OTHER_CA: Final = "REQUESTS_CA_BUNDLE=/dev/null"  # must not override the CA that a program specifies
 _LOCK: Final = "locks/job"
 _LOCK_TIMES: Final = "ttl=30 interval=5 timeout=5"
 _PATIENT_TIMES: Final = "ttl=3600 interval=1 timeout=600"  # so that no lock expires on a busy machine
@@ -66,16 +76,14 @@ def _is_shown(output: str, shown: str) -> bool:
 
 
 class _PageCase(DocumentationCase):
-    """A new member, the scripts, and the files that the page asks to save."""
+    """A new member, and the scripts."""
 
     def setUp(self) -> None:
         super().setUp()
         require("curl", package="curl")
-        for block in blocks(PAGE):
-            for name in _FILE_NAME.findall(block.before):
-                (self.directory / name).write_text(self.localized(block.code))
-        for script in (ROOT / "examples" / "http").iterdir():
+        for script in _SCRIPTS:
             (self.directory / script.name).write_text(self.localized(script.read_text()))
+        (self.home / ".curlrc").write_text("no-progress-meter\n")  # as in a terminal
         self.start_member()
 
     def start_member(self) -> None:
@@ -121,29 +129,51 @@ class CommandTests(_PageCase):
 
     def test_commands(self) -> None:
         """Each command prints what the page shows. So do the commands with curl in the README."""
-        require("node", package="nodejs")
-        sessions = [block.code for block in blocks(PAGE) if block.is_commands]
+        sessions = [block.code for block in blocks(PAGE) if block.language == "console"]
         commands = [command for session in sessions for command in _COMMAND.finditer(session)]
         self.assertEqual(len(commands), PAGE.count("\n$ "))
         polls = []
         for command in commands:
             if "?wait=" in command["script"]:  # the next command runs in a second terminal
-                polls.append(self._spawn(command["script"]))
+                polls.append((*self._spawn(command["script"]), command["output"]))
             else:
-                self.check(command["script"].replace("\n> ", "\n"), command["output"])
-        ((poll, log),) = polls
-        (shown,) = (block.code for block in blocks(PAGE) if block.code.startswith("HTTP/2"))
+                self.check(command["script"], command["output"])
+        ((poll, log, shown),) = polls
         self.assertEqual(poll.wait(HANG_S), 0, log.read_text())
         self.assertTrue(_is_shown(log.read_text(), shown), log.read_text())
+        (program,) = python_examples("http.md")
+        (self.directory / "program.py").write_text(self.localized(program))
+        self.check(f"{_OTHER_CA} python program.py", *(f"{line}\n" for line in announced(program)))
         readme = blocks((ROOT / "README.md").read_text())
         (with_curl,) = (block for block in readme if "$ tkv curl" in block.code)
         self.connect().put("greeting", "hello")
         self.run_block(with_curl)
 
+    def test_clients(self) -> None:
+        """The programs for Node.js, requests and treq work. requests increments a missing key and an existing one."""
+        require("node", package="nodejs")
+        self.check("node visits.mjs", "1 2 3\n")
+        self.check(f"{_OTHER_CA} python visits.py", "4\n")
+        self.connect().delete("visits")
+        self.check("python visits.py", "1\n")
+        self.check("python health.py", "200\n")
+
+    def test_other_certificates(self) -> None:
+        """curl works with the files from an invitation, and with those from ``certs/make.py``."""
+        invite, login, start, curl = (block for block in blocks(PAGE) if block.language == "sh")
+        token = f"$({invite.code.strip()} | grep -o 'tkv1[^ ]*')"
+        self.run_block(Block("", "sh", login.code.replace("TOKEN", token)))
+        self.check(curl.code.replace("certs/", "shop-certs/"), '{"health":"true"…\n')
+        self.stop_servers()
+        (self.directory / "certs").mkdir()
+        shutil.copy(ROOT / "certs" / "make.py", self.directory / "certs")
+        self.run_block(start)
+        self.check(curl.code, '{"health":"true"…\n')
+
     def test_nginx(self) -> None:
         """Through nginx, each key keeps its name, conditions hold, and a stream is not buffered."""
         nginx = shutil.which("nginx", path="/usr/sbin") or require("nginx", package="nginx-light")
-        (location,) = (block.code for block in blocks(PAGE) if block.language == "nginx")
+        location = example("http/nginx.conf").read_text()
         (port,) = free_ports(1)
         location = location.replace("/etc/nginx/kv", str(self.directory / "data" / "pki"))
         (self.directory / "nginx.conf").write_text(self.localized(_NGINX.format(port=port, location=location)))
@@ -158,9 +188,8 @@ class CommandTests(_PageCase):
                 response.read()
                 return response.status, response.getheader("ETag", "")
 
-        named = dict(re.findall(r"^\| `([^`]+)`[^|]* \| `(/kv[^`]*)` \|$", PAGE, re.MULTILINE))
-        self.assertGreaterEqual(len(named), 4)
-        named |= {key: f"/kv?key={quote(key)}" for key in ("../../x", "a\0b")}
+        named = {"/registry/a": "/kv//registry/a", "50% off?": "/kv/50%25%20off%3F", "a/": "/kv/a%2F"}
+        named |= {key: f"/kv?key={quote(key)}" for key in ("a/../b", "../../x", "a\0b")}
         for key, target in named.items():
             self.assertEqual(ask("PUT", target, {})[0], 201, target)
             self.assertEqual(kv.get_text(key), target)

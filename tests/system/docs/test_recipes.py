@@ -1,9 +1,8 @@
-"""The recipes in the documentation do what the page says."""
+"""The programs in ``examples/python`` do what their docstrings and ``docs/recipes.md`` say."""
 
 from __future__ import annotations
 
 import os
-import re
 import signal
 import subprocess
 import sys
@@ -13,12 +12,13 @@ from typing import IO
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.support.examplefiles import example
 from tests.support.servers.processes import HANG_S, free_ports
-from tests.system.docs.examples import announced, empty_member, python_examples, variables_for
+from tests.system.docs.examples import announced, empty_member, variables_for
 
 
 class RecipeTests(SynchronousTestCase):
-    """Each program runs in a directory with ``store.py``."""
+    """Each program runs in an empty directory."""
 
     def setUp(self) -> None:
         member = empty_member()
@@ -28,16 +28,9 @@ class RecipeTests(SynchronousTestCase):
         self.since = self.kv.put("test", self.id())  # watches begin here, after the changes of earlier tests
         self.directory = Path(self.mktemp())
         self.directory.mkdir()
-        store, *self.recipes = python_examples("recipes.md")
-        self.save("store.py", store)
 
-    def save(self, name: str, program: str) -> None:
-        (self.directory / name).write_text(program)
-
-    def recipe(self, word: str) -> str:
-        """The only program with a word."""
-        (found,) = [each for each in self.recipes if re.search(rf"\b{word}\b", each)]
-        return found
+    def copy(self, path: Path) -> None:
+        (self.directory / path.name).write_text(path.read_text())
 
     def start(self, *arguments: str) -> subprocess.Popen[str]:
         """Start Python, and end it with the test."""
@@ -67,9 +60,9 @@ class RecipeTests(SynchronousTestCase):
 
     def test_settings(self) -> None:
         """The page shows the new text without a restart."""
-        self.save("app.py", self.recipe("motto"))
+        self.copy(example("python/flask_settings.py"))
         (port,) = free_ports(1)
-        flask = self.start("-m", "flask", "run", f"--port={port}")
+        flask = self.start("-m", "flask", "--app", "flask_settings", "run", f"--port={port}")
         while f":{port}" not in self.line(flask.stderr):
             self.assertIsNone(flask.poll())
 
@@ -87,29 +80,29 @@ class RecipeTests(SynchronousTestCase):
 
     def test_fastapi(self) -> None:
         """The application has its flags from the start and counts visits, also when it is started a second time."""
-        self.save("shop.py", self.recipe("FastAPI"))
+        self.copy(example("python/fastapi_flags.py"))
         self.kv.put_json("flags/sale", True)
         program = """
-import shop, warnings
+import fastapi_flags, warnings
 warnings.simplefilter("ignore")
 from fastapi.testclient import TestClient
 for _ in range(2):
-    with TestClient(shop.app) as web:
+    with TestClient(fastapi_flags.app) as web:
         print(*web.get("/").json().values())
 """
         self.assert_prints(program, "1 True True", "2 True True")
 
     def test_django(self) -> None:
         """The site closes without a restart."""
-        self.save("closing.py", self.recipe("HttpResponse"))
-        self.save("urls.py", "urlpatterns = []")
+        self.copy(example("python/django_maintenance.py"))
+        (self.directory / "urls.py").write_text("urlpatterns = []")
         program = """
-import django, django.conf, django.test, store
-django.conf.settings.configure(MIDDLEWARE=["closing.middleware"], ROOT_URLCONF="urls", ALLOWED_HOSTS=["*"])
+import django, django.conf, django.test, django_maintenance
+django.conf.settings.configure(MIDDLEWARE=["django_maintenance.middleware"], ROOT_URLCONF="urls", ALLOWED_HOSTS=["*"])
 django.setup()
 web = django.test.Client()
 print(web.get("/").status_code)
-store.kv.put("site/closed", "Back at noon", ttl_s=60)
+django_maintenance.kv.put("site/closed", "Back at noon", ttl_s=60)
 while (page := web.get("/")).status_code == 404:
     pass
 print(page.status_code, page.text)
@@ -118,8 +111,8 @@ print(page.status_code, page.text)
 
     def test_background_job(self) -> None:
         """One process runs the job. When that is killed, the other one takes over."""
-        self.save("app.py", self.recipe("in_background"))
-        program = "import app, threading; threading.Event().wait()"
+        self.copy(example("python/background_job.py"))
+        program = "import background_job, threading; threading.Event().wait()"
         first = self.start("-c", program)
         self.assertEqual(self.line(first.stdout), "cleaning up\n")
         second = self.start("-c", program)
@@ -131,7 +124,7 @@ print(page.status_code, page.text)
 
     def test_daily_job(self) -> None:
         """One of two programs does it, once. When that ends, the other one does it the next day."""
-        program = self.recipe("every_day")
+        program = example("python/daily_job.py").read_text()
         programs = {name: self.start("-c", program.replace("gethostname()", f"{name!r}")) for name in ("a", "b")}
         self.assertIsNotNone(next(self.kv.watch("last-backup", revision=self.since)).value)
         first = programs.pop(self.kv.election("backup").leader().value.decode())
@@ -145,20 +138,29 @@ print(page.status_code, page.text)
 
     def test_services(self) -> None:
         """A client finds an instance that runs, and none after its end."""
-        instance = self.start("-c", self.recipe("demo_app"))
+        instance = self.start("-c", example("python/service_instance.py").read_text())
         self.assertIsNotNone(next(self.kv.watch(prefix="services/", revision=self.since)).value)
-        self.assert_prints(self.recipe("urlopen"))
+        self.assert_prints(example("python/service_client.py").read_text())
         instance.send_signal(signal.SIGINT)
         instance.communicate(timeout=HANG_S)
         self.assertEqual(self.kv.get_prefix("services/"), [])
 
+    def test_twisted_worker(self) -> None:
+        """SIGTERM releases the lock long before it would expire."""
+        worker = self.start(str(example("python/twisted_worker.py")))
+        self.assertEqual(self.line(worker.stdout), "working\n")
+        self.assertEqual(len(self.kv.get_prefix("worker/")), 1)
+        worker.terminate()
+        self.assertEqual((worker.communicate(timeout=HANG_S), worker.returncode), (("", ""), 0))
+        self.assertEqual(self.kv.get_prefix("worker/"), [])
+
     def test_rate_limit(self) -> None:
         """The third request is refused."""
-        self.assert_prints(self.recipe("is_allowed"))
+        self.assert_prints(example("python/rate_limit.py").read_text())
 
     def test_deployment(self) -> None:
         """It waits for the one before, or gives up."""
-        program = self.recipe("copy_files")
+        program = example("python/deployment.py").read_text()
         self.assert_prints(program, "copying", "restarting")
         with self.kv.lock("deployment"):
             second = self.start("-c", program.replace("timeout_s=60", "timeout_s=0.1"))

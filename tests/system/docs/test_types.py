@@ -1,4 +1,4 @@
-"""The Python examples of the manual, its plugins, and ordinary use of the client library, pass ``mypy --strict``."""
+"""The Python code in the manual and in ``examples``, and ordinary use of the client, pass ``mypy --strict``."""
 
 from __future__ import annotations
 
@@ -13,8 +13,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import ROOT
 from tests.support.documentation import blocks
-from tests.support.pluginpage import PLUGINS
-from tests.system.docs.examples import PROGRAM, python_examples
+from tests.support.examplefiles import EXAMPLES
+from tests.system.docs.examples import PROGRAM
 
 # The libraries in the last section have no annotations, or too few.
 _CONFIG: Final = f"""
@@ -84,8 +84,7 @@ def use_blocking(kv: BlockingClient, minute: timedelta) -> None:
         stack.enter_context(kv.catalog("a")).when_changed("a", minute)
 """
 
-# The examples that other examples import: the page, a word in the example, and the name of its module.
-_IMPORTED: Final = (("recipes.md", "kv = BlockingClient()", "store"),)
+_EXCERPTS: Final = "recipes.md"  # this page shows parts of the files in examples
 
 
 def _client_page(examples: list[str]) -> list[str]:
@@ -99,12 +98,12 @@ def _modules() -> dict[str, str]:
     """The source of each example, by the name of a module."""
     modules = {"ordinary_use": _ORDINARY_USE}
     for page in [ROOT / "README.md", *sorted((ROOT / "docs").glob("*.md"))]:
+        if page.name == _EXCERPTS:
+            continue
         examples = [block.code for block in blocks(page.read_text()) if block.language == "python"]
         for number, code in enumerate(_client_page(examples) if page.name == "client.md" else examples):
             modules[re.sub(r"\W", "_", f"{page.name}_{number}")] = code
-    for page_name, word, name in _IMPORTED:
-        (modules[name],) = [code for code in python_examples(page_name) if word in code]
-    return modules | {path.stem: path.read_text() for path in PLUGINS.glob("*/*.py")}
+    return modules | {path.stem: path.read_text() for path in EXAMPLES.rglob("*") if path.suffix in (".py", ".tac")}
 
 
 class TypeTests(SynchronousTestCase):
