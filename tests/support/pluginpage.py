@@ -1,4 +1,4 @@
-"""The storage plugins in ``contrib/plugins``, which ``docs/plugins.md`` describes."""
+"""The storage plugins in ``examples/plugins``, which ``docs/plugins.md`` describes."""
 
 from __future__ import annotations
 
@@ -6,9 +6,9 @@ import shutil
 from pathlib import Path
 from typing import Final
 
-from tests import ROOT
+from tests.support.examplefiles import EXAMPLES
 
-PLUGINS: Final = ROOT / "contrib" / "plugins"
+PLUGINS: Final = EXAMPLES / "plugins"
 
 
 def source_of(name: str) -> str:
