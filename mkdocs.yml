@@ -70,4 +70,5 @@ nav:
           - Contributing: CONTRIBUTING.md
           - Architecture: ARCHITECTURE.md
           - Design decisions: DESIGN.md
+          - Benchmarks: bench/README.md
           - Security model: SECURITY.md

@@ -17,7 +17,8 @@ _LINK: Final = re.compile(r"\]\((?!\w+:)([^)#\s]+)")
 
 def pages() -> list[Path]:
     """All Markdown files of the manual and about the project."""
-    return sorted([*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")])
+    indexes = [ROOT / "bench" / "README.md", ROOT / "examples" / "README.md"]
+    return sorted([*ROOT.glob("*.md"), *indexes, *(ROOT / "docs").rglob("*.md")])
 
 
 def copy_pages(target: Path) -> None:

@@ -75,7 +75,7 @@ def _check_members(facts: ClusterFacts) -> Iterator[Finding]:
         text = f"no quorum: only {up} of {voters} voting members respond, so writes are impossible"
         advice = (
             f"Start members until {quorum} are running. If their data is lost, start a remaining member once with "
-            "--force-new-cluster, or restore a snapshot: see tkv help backup quorum"
+            "--force-new-cluster, or restore a snapshot: see tkv help clustering quorum"
         )
         yield Finding(Level.PROBLEM, text, advice)
     elif voters == 1 and STANDBY_WAITS in facts.standbys.values():
@@ -282,7 +282,7 @@ def _check_quotas(facts: ClusterFacts) -> Iterator[Finding]:
     if not report.has_limits:
         return
     for note in report.notes:
-        yield Finding(Level.WARNING, note.removesuffix("."), "See tkv help quotas where limits hold")
+        yield Finding(Level.WARNING, note.removesuffix("."), "See tkv help limits quotas")
     for name, why in report.unanswered.items():
         text = f"the use of quotas at {name} is unknown: {why}"
         yield Finding(Level.WARNING, text, "Run this again, or check that member's log")
@@ -408,7 +408,7 @@ def _check_primaries(facts: ClusterFacts) -> Iterator[Finding]:
             text = f"several database servers of {each.name} are writable, so it cannot restart or fail over"
             advice = (
                 f"The log of {each.name} names them, and the one that it uses. Stop the others, or make them "
-                "read-only: see tkv help database-servers several servers"
+                "read-only: see tkv help reference/databases several servers"
             )
             yield Finding(Level.PROBLEM, text, advice)
 

@@ -10,7 +10,7 @@ from twistedkv.admin.facts import ClusterFacts, Finding, Level, MemberFacts, nam
 
 _SAME_FILE: Final = (
     "Give all members the same file, with the key that is to stay in the first line and all other keys below it. Keep "
-    "those for as long as you keep older backups: see tkv help encryption change the key"
+    "those for as long as you keep older backups: see tkv help security rotate"
 )
 
 

@@ -145,7 +145,7 @@ class CommandTests(_PageCase):
         (self.directory / "program.py").write_text(self.localized(program))
         self.check(f"{_OTHER_CA} python program.py", *(f"{line}\n" for line in announced(program)))
         readme = blocks((ROOT / "README.md").read_text())
-        (with_curl,) = (block for block in readme if "$ tkv curl" in block.code)
+        (with_curl,) = (block for block in readme if "$ curl" in block.code)
         self.connect().put("greeting", "hello")
         self.run_block(with_curl)
 

@@ -75,7 +75,7 @@ def shared_authority(
                 elif not _is_same_or_later(ca, stored, now):
                     raise CertificateFileError(
                         f"{ca.certificate} differs from the CA in {database.display_url}, which clients trust; delete "
-                        f"{directory} to use that one, or see tkv help database-servers"
+                        f"{directory} to use that one, or see tkv help reference/databases ca key"
                     )
             yield
             if ca.certificate.exists():
