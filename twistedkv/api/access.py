@@ -33,7 +33,7 @@ from twistedkv.state.auth.caller import NOBODY, Caller, identified
 
 Identify = Callable[[Call], Caller]
 
-REMEMBERED_S: Final = 0.1  # how long callers are remembered
+REMEMBERED_S: Final = 0.1  # callers are cached this long, so a signed token is not verified for each request
 
 
 @dataclass(kw_only=True, eq=False)

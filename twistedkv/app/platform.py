@@ -88,7 +88,10 @@ class Platform:
         return deferToThreadPool(self.reactor, pool or self.reactor.getThreadPool(), blocking)
 
     def new_slicer(self) -> Slicer:
-        """Runs large work in slices on the reactor's thread."""
+        """Runs large work in slices on the reactor's thread.
+
+        Each kind of work gets its own slicer, so that a long queue of one kind does not delay the others.
+        """
         return Slicer(self.reactor, contention=self.contention)
 
     # --- storage -------------------------------------------------------------------------------------

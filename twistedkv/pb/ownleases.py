@@ -2,6 +2,9 @@
 
 The upper half of such an ID is a hash of the key. So each member and each client recognises the lease without any
 record, and can tell it from a lease that a program has granted for its own purposes.
+
+The lower half differs for each lease. If the ID depended only on the key, a late revocation of one holder's lease would
+delete the next holder's lock.
 """
 
 from __future__ import annotations

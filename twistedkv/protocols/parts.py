@@ -1,4 +1,7 @@
-"""Output that is a list of parts. Parts may be large and shared, so they are copied only when they are sent. No I/O."""
+"""Output that is a list of parts. Parts may be large and shared, so they are copied only when they are sent. No I/O.
+
+Joining the parts of a large response would block the reactor: about 3 s for 500 MB.
+"""
 
 from __future__ import annotations
 

@@ -12,6 +12,8 @@ Random nonces would limit a key to 2**32 values. Here, each process begins with 
 the counter ends. So no nonce is used twice, and nothing has to be remembered across a crash.
 
 The *place* of a value is its associated data: the value cannot be opened anywhere else.
+
+Do not give a ``keyring`` parameter a default. Without one, mypy reports any caller that would skip encryption.
 """
 
 from __future__ import annotations

@@ -6,6 +6,9 @@ in a cluster needs four such wake-ups in a row. Go's runtime and Linux's driver 
 Polling ends by itself when events become rarer, so an idle member never does it. Any other process that wants the core
 gets it first. But Linux then lets that process use up its time slice, while it would interrupt it for one that wakes
 up. So polling pauses after it has lost the core for long.
+
+A sequential client gets up to 50% more reads from one member. In exchange, a member can use a whole core at a few
+thousand requests per second.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""Carries out a plan."""
+"""Carries out a plan.
+
+Each transaction requires that its keys are unchanged since the preview, so it can safely be sent again after a lost
+response. Transactions are sent one at a time, so a plan that stops has changed exactly its first keys.
+"""
 
 from __future__ import annotations
 

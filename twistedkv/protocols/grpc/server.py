@@ -1,9 +1,9 @@
 """The server side of a gRPC connection: turns requests into calls, and replies into frames. No I/O.
 
 There is a fast path for the usual request: one HEADERS frame, and one DATA frame with a single message. Frames of other
-requests may come between them. ``_take_whole`` handles such frames in one loop, and creates no object except a
-:class:`GrpcCall`. If the flow control windows allow it, the reply is written in one step. All other frames are handled
-one by one in :class:`~twistedkv.protocols.http2.server.ServerConnection`.
+requests may come between them, because nghttp2 and Go both interleave requests. ``_take_whole`` handles such frames in
+one loop, and creates no object except a :class:`GrpcCall`. If the flow control windows allow it, the reply is written
+in one step. All other frames are handled one by one in :class:`~twistedkv.protocols.http2.server.ServerConnection`.
 """
 
 from __future__ import annotations

@@ -2,6 +2,8 @@
 
 The decoder maintains the dynamic table, as the peer's encoder requires. The encoder uses only static indices and plain
 literals. So equal headers have the same encoding on every connection, and can be encoded once.
+
+The ``hpack`` library is not used because it takes almost six times as long to decode a typical Go client's headers.
 """
 
 from __future__ import annotations

@@ -10,6 +10,9 @@ milliseconds later, which makes up for the rest:
 
 Raft allows any message to be delayed, so none of this affects safety. If the driver's call does not come, the next
 heartbeat has the same effect.
+
+The cost is a slower failover in some cases: a follower that lacks the last entries cannot win an election, so the
+cluster may have to wait for another follower's timeout.
 """
 
 from __future__ import annotations

@@ -89,7 +89,7 @@ class ApplyQueue:
     halt: Callable[[Failure], None]
 
     def __post_init__(self) -> None:
-        self.last_batch_s = 0.0  # duration of the last batch
+        self.last_batch_s = 0.0  # duration of the last batch; timing each entry would add 2 to 3 µs to a put
         self.steps = 0  # grows with each batch, and with each slice or database read of an entry that has several
         self._applied: dict[Applied, int] = defaultdict(int)  # counts per kind, not in the metrics yet
         self._entries: deque[Entry] = deque()

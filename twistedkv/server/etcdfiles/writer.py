@@ -3,8 +3,7 @@
 The copy contains the state at exactly one applied index. First all small tables, including the applied index, are read
 at once, between two batches of writes. Revisions never change after they are written, so they can be read later in
 small steps, with other work of the storage thread in between. Only compaction would delete them, so it pauses
-meanwhile. A second database connection with its own transaction would avoid that pause, but we keep SQLite's exclusive
-lock, which makes commits cheap.
+meanwhile.
 
 Additional buckets have the series of the cluster, and say when revisions were reached; etcd ignores them.
 

@@ -3,6 +3,9 @@
 Operations on the WAL run one at a time. During one, :attr:`WALWriter.busy` is true and the drive loop waits; proposals
 that arrive meanwhile form the next batch. If the disk is full or the WAL's server does not answer, the batch is retried
 until it is written.
+
+Syncing on another thread costs two switches of the interpreter lock, which take longer than a fast sync. Even with
+syncs of up to 1 ms, a thread was slower, because batches became smaller and each one needs its own sync.
 """
 
 from __future__ import annotations

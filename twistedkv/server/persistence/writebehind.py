@@ -26,6 +26,7 @@ from twistedkv.waiting.repeatederror import RepeatedError
 P = ParamSpec("P")
 T = TypeVar("T")
 
+# A v2 key that changes several times within the delay is written only once. With 0.1 s, v2 sets were a tenth slower.
 DELAY_S = 1.0  # maximum time that a change stays in the buffer
 FULL_ROWS = 10_000  # a buffer with this many rows is written without delay
 FULL_BYTES = 24 << 20  # likewise

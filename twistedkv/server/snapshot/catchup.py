@@ -2,6 +2,9 @@
 
 Copying, sending and installing a snapshot can take minutes, and the member then needs all entries that were written
 meanwhile. If the leader had dropped them, it would send the next snapshot, and so on for as long as clients write.
+
+Keeping the log for a fixed time would not help a member whose installation takes longer. A new leader has not kept
+these entries, so it may have to send another snapshot.
 """
 
 from __future__ import annotations

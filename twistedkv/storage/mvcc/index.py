@@ -120,6 +120,9 @@ class KeyIndex:
 
         Two states of a store have equal digests only if they have equal keys in the range: the later state has as
         many keys only if it has a new revision for each one that it lacks, and each new revision is higher.
+
+        The highest revision alone would miss deletions. Using the store's revision would require the history, which a
+        compaction deletes.
         """
         (first, start), (last, end) = self._bounds(key, range_end)
         before = sum(self.chunks[first].numbers[REVISION : start * WIDTH : WIDTH])

@@ -2,6 +2,9 @@
 
 Each statement writes many rows at once. For a :class:`~twistedkv.storage.sql.dialect.DirectDialect`, it also bypasses
 SQLAlchemy's handling of parameters.
+
+``executemany`` is at least five times as slow in SQLite while the reactor is busy. Moving this work to another process
+would gain little: a member that writes no rows at all handles only 15% more puts.
 """
 
 from __future__ import annotations

@@ -8,6 +8,8 @@ asked for their role and for what they have of the member's database. :class:`Ch
 - A command that only reads may use any server, but not beside two primaries, of which it could get the outdated one.
 
 A server that does not answer is passed over, or there could be no failover. What it has remains unknown.
+
+With two primaries, a new process does not pick the longer WAL, because both copies may have acknowledged writes.
 """
 
 from __future__ import annotations
