@@ -2,7 +2,7 @@
 
 Each field is encoded for all rows together, so that most loops run in C, and equal numbers are encoded only once.
 
-This is meant for HashKV and snapshots. Other reads work row by row, because columns are slower for a single row.
+HashKV and snapshots also verify checksums by column. Other reads verify row by row, which is faster for a single row.
 
 Source: etcd ``server/storage/mvcc/revision.go`` and ``kvstore_txn.go``.
 """
