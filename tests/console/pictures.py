@@ -126,7 +126,7 @@ class Manual(ShopCase):
         page.get_by_role("button", name="Discard", exact=True).click()
 
         self.show(f"keys//features/?{self.past}", "deleted since")
-        page.get_by_label("Choose /features/live_chat").check()
+        page.get_by_label("Select /features/live_chat").check()
         self.save("time")
 
         page.emulate_media(color_scheme="dark")
@@ -169,7 +169,7 @@ class AllViews(ShopCase):
         page = self.open_console()
         for name, path, text in (
             ("overview", "keys", "motd"),
-            ("all", "keys/%", "Deleted lately"),
+            ("all", "keys/%", "Recently deleted"),
             ("past", f"keys//features/?{self.past}", "deleted since"),
             ("empty", "keys//nothing/", "no keys"),
             ("key", f"keys/{DATABASE}", "db-billing"),

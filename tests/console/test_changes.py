@@ -105,7 +105,7 @@ class LiveTests(SharedServerCase):
         self.page.route("**/changes", fail_earlier)
         self.page.get_by_role("link", name="Changes").click()
         alert = self.page.get_by_role("alert")
-        expect(alert).to_contain_text("Earlier changes")
+        expect(alert).to_contain_text("earlier changes")
         entries = self.page.get_by_role("listitem")
         expect(entries).to_have_count(0)
         self.page.unroute("**/changes")
@@ -129,7 +129,7 @@ class LiveTests(SharedServerCase):
         self.row("a").click()
         expect(self.page.locator(".value")).to_have_text("1")
         self.server.kill9()
-        expect(self.page.get_by_role("alert")).to_contain_text("Changes are not shown at the moment")
+        expect(self.page.get_by_role("alert")).to_contain_text("Live updates are unavailable")
         self.page.get_by_role("tab", name="History").click()
         self.server.start()
         self.use(self.server)  # the old client would wait before it connects again

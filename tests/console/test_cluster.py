@@ -26,18 +26,18 @@ class ClusterTests(BrowserCase):
         self.server = next(each for each in cluster.members if each is not leader)
         self.open_console("--command-timeout=5s", view="cluster")
         summary = self.page.locator(".summary")
-        expect(summary).to_contain_text("The cluster works: 3 of 3 voting members respond")
+        expect(summary).to_contain_text("The cluster is healthy: 3 of 3 voting members are up")
         plot = self.page.get_by_role("slider", name="Latency")
         plot.focus()
         self.page.keyboard.press("Home")
         expect(plot).to_have_attribute("aria-valuetext", re.compile(r"[\d:]{8}: m1 [\d.]+, m2 [\d.]+, m3 [\d.]+"))
-        expect(self.page.locator(".findings")).to_contain_text("all 3 voting members respond")
+        expect(self.page.locator(".findings")).to_contain_text("all 3 voting members are up")
         self.card(self.server.name).get_by_role("button", name="Make leader").click()
         self.confirm("Make leader")
-        expect(summary).to_contain_text(f"{self.server.name} leads")
+        expect(summary).to_contain_text(f"{self.server.name} is the leader")
         down, needed = (each for each in cluster.members if each is not self.server)
         down.kill9()
-        expect(summary).to_contain_text("2 of 3 voting members respond")
+        expect(summary).to_contain_text("2 of 3 voting members are up")
         expect(self.card(down.name)).to_contain_text("down")
         expect(self.page.locator(".health")).to_have_text("degraded")
         self.card(self.server.name).get_by_role("button", name="Remove").click()
@@ -46,7 +46,7 @@ class ClusterTests(BrowserCase):
         self.assertIs(cluster.leader(), self.server)
         self.confirm("Cancel")
         needed.kill9()
-        expect(summary).to_contain_text("No quorum: 1 of 3 voting members respond")
+        expect(summary).to_contain_text("No quorum: 1 of 3 voting members are up")
         self.page.get_by_role("link", name="Keys").click()
         expect(self.page.get_by_role("tree")).to_contain_text("has no quorum")
         expect(self.page.locator(".health")).to_have_text("no quorum")
@@ -98,7 +98,7 @@ class ClusterTests(BrowserCase):
         with self.page.expect_download() as waiting:
             self.confirm("Save")
         waiting.value.save_as(self.path("snapshot.db"))
-        expect(self.page.get_by_text("Saved the snapshot")).to_be_visible()
+        expect(self.page.get_by_text("Downloaded the snapshot")).to_be_visible()
         self.assertEqual(self.tkv_json("snapshot", "status", str(self.path("snapshot.db")))["revision"], 21)
         held: list[Route] = []  # requests that are not answered
         self.page.route("**/defragment", held.append, times=1)
@@ -117,7 +117,7 @@ class ClusterTests(BrowserCase):
         expect(self.page.locator(".health")).to_have_text("alarm")
         self.press("Disarm")
         self.confirm("Disarm")
-        expect(self.page.locator(".summary")).to_contain_text("The cluster works")
+        expect(self.page.locator(".summary")).to_contain_text("The cluster is healthy")
 
     def test_backup(self) -> None:
         """A button has the member restore its newest backup."""
@@ -126,7 +126,7 @@ class ClusterTests(BrowserCase):
         (self.server,) = self.start(TwistedkvProcess, options=[f"--backup-dir={backups}"])
         until("there is a backup", lambda: "wrote a backup" in self.server.log_since())
         self.open_console(view="cluster")
-        self.page.get_by_role("button", name="Test the backup").click()
+        self.page.get_by_role("button", name="Verify backup").click()
         expect(self.page.locator(".findings")).to_contain_text(str(backups), timeout=90_000)
 
     def test_restricted(self) -> None:
@@ -135,7 +135,7 @@ class ClusterTests(BrowserCase):
         self.start_server()
         self.add_users(bob=[Permission(key=FROM_KEY, range_end=FROM_KEY)])
         self.open_console(f"--user=bob:{PASSWORD}", view="cluster")
-        expect(self.page.locator(".summary")).to_contain_text("The cluster works: the only voting member responds")
+        expect(self.page.locator(".summary")).to_contain_text("The cluster is healthy: the only voting member is up")
         expect(self.page.get_by_text("Only users with the role root can change the cluster")).to_be_visible()
         expect(self.page.locator("main button")).to_have_text(["Check again"])
         self.open_console(f"--user=root:{PASSWORD}", "--read-only", view="cluster")

@@ -69,7 +69,7 @@ class LeaseTests(SharedServerCase):
         self.press("Revoke lease 00000000000000ab")
         dialog = page.get_by_role("dialog")
         expect(dialog.get_by_role("listitem")).to_have_text("services/2")
-        dialog.get_by_role("button", name="Revoke, and delete 1 key").click()
+        dialog.get_by_role("button", name="Revoke and delete 1 key").click()
         expect(page.get_by_text("There are no leases.")).to_be_visible()
         expect(page.get_by_role("region", name="Leases", exact=True)).to_be_focused()
         left = self.call(pb.RangeRequest(key=b"services/", range_end=b"services0"))
@@ -86,7 +86,7 @@ class LeaseTests(SharedServerCase):
         writable = Permission(permType=Permission.WRITE, key=b"secret/", range_end=b"secret0")
         self.add_users(alice=[permission], bob=[others, writable])
         page = self.open_console("--user", f"alice:{PASSWORD}", view="coordination")
-        expect(page.get_by_text("Your user may not list the leases")).to_be_visible()
+        expect(page.get_by_text("You do not have permission to list leases")).to_be_visible()
         page.get_by_role("searchbox").fill("locks/backup")
         expect(page.get_by_text("Held by lease 0000000000000020")).to_be_visible()
 

@@ -25,8 +25,8 @@ class DeletedTests(SharedServerCase):
         expect(self.page.locator(".deletions .searched")).to_contain_text("compacted")
         expect(entries.locator("p")).to_have_count(0)  # the keys were written after the compaction
         entries.get_by_role("button").click()
-        self.confirm("Bring back 8 keys")
-        expect(entries).to_contain_text(["already back"])
+        self.confirm("Restore 8 keys")
+        expect(entries).to_contain_text(["already restored"])
         self.assertEqual({key: self.value_of(key) for key in KEYS}, KEYS)
 
     def test_link_from_the_first_page(self):
@@ -53,11 +53,11 @@ class IncompleteTests(BrowserCase):
 
         page.route("**/service-changes", stop_early)
         page.evaluate("location.hash = '#/keys/services/'")
-        self.open_time_panel().get_by_text("Deleted lately").click()
+        self.open_time_panel().get_by_text("Recently deleted").click()
         expect(page.locator(".deletions li")).to_contain_text(["services/web/a"])
         expect(page.locator(".deletions").get_by_role("button")).to_have_count(0)  # she may only read
         page.get_by_role("link", name="Services", exact=True).click()
         expect(page.locator(".lately .searched")).to_contain_text("revision 4")
-        self.press("Look further")
-        expect(page.locator(".lately li")).to_contain_text(["went web", "came web"])
+        self.press("Search further back")
+        expect(page.locator(".lately li")).to_contain_text(["deregistered web", "registered web"])
         expect(page.locator(".lately .searched")).to_have_count(0)

@@ -71,7 +71,7 @@ class SpacingTests(PageCase):
         """A new layout for JSON of one line is saved if the user asks for that."""
         added = self.edit("[1]", "[\n\t1\n]")
         expect(self.page.get_by_role("button", name="Save")).to_be_disabled()
-        self.page.get_by_label("Save in one line").uncheck()
+        self.page.get_by_label("Save on one line").uncheck()
         expect(added).to_have_count(3)
         self.press("Save")
         expect(self.page.locator(".value")).to_be_visible()

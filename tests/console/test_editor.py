@@ -108,7 +108,7 @@ class EditorTests(KeyPageCase):
         expect(self.edit("k")).to_have_text("old")
         field.fill("newer")
         self.delete("a/k")
-        expect(self.page.get_by_role("button", name="Copy my text")).to_be_visible()
+        expect(self.page.get_by_role("button", name="Copy draft")).to_be_visible()
         self.press("Discard")
         expect(mark).to_have_count(0)
 

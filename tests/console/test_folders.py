@@ -38,7 +38,7 @@ class TableTests(FolderCase):
         self.assertEqual(self.data(), flags | {"f/leased": "1"})
 
     def test_conflict(self):
-        """The diff names a key that somebody has changed since it was edited, and a later change stops the saving."""
+        """The diff names a key that someone has changed since it was edited, and a later change stops the saving."""
         self.open_folder("f/", {"f/a": "1", "f/b": "1"})
         for name in ("f/a", "f/b"):
             self.page.get_by_label(f"Value of {name}").fill("mine")
@@ -51,7 +51,7 @@ class TableTests(FolderCase):
         expect(self.dialog().get_by_role("alert")).to_have_count(2)
         self.assertEqual(self.data(), {"f/a": "theirs", "f/b": "theirs"})
         self.confirm("Close")
-        self.press("Discard the change of f/a")
+        self.press("Discard the change to f/a")
         self.page.get_by_role("button", name="Discard", exact=True).click()
         expect(self.page.get_by_label("Value of f/b")).to_have_value("theirs")
 
@@ -121,7 +121,7 @@ class TimeTests(FolderCase):
         self.open_folder("f/", {"f/a": "new", "f/b": "new"})
         self.open_time_panel()
         self.press("1 hour ago")
-        self.page.get_by_label("Choose f/b").check()
+        self.page.get_by_label("Select f/b").check()
         self.press("Revert 1 key")
         expect(self.planned).to_have_text(["f/b"])
         self.confirm("Revert 1 key")
@@ -175,7 +175,7 @@ class TransferTests(FolderCase):
         expect(self.names).to_have_text(["b", "c", "a"])
         self.press("c/prod/b line by line")
         expect(self.page.locator(".difference .changed")).to_have_text(f"y{MARKUP}")
-        self.page.get_by_label("Choose c/prod/c").check()
+        self.page.get_by_label("Select c/prod/c").check()
         self.press("Copy 1 key to prod/")
         expect(self.planned).to_have_text(["c/prod/c"])
         self.confirm("Copy 1 key")
@@ -219,7 +219,7 @@ class TransferTests(FolderCase):
         self.choose("Import")
         self.dialog().get_by_label("File", exact=True).set_input_files(path)
         expect(self.dialog()).to_contain_text("2 unchanged")
-        self.dialog().get_by_label("From the folder").fill("a/")
+        self.dialog().get_by_label("Source folder").fill("a/")
         self.dialog().get_by_label("Into").fill("b")
         expect(self.planned).to_have_text(["b/1", "b/2"])
         self.assertEqual(self.data(), pairs)
@@ -282,7 +282,7 @@ class RestrictedTests(BrowserCase):
         self.add_users(alice=[Permission(key=b"f/", range_end=b"f0")])
         page = self.open_console("--user", f"alice:{PASSWORD}")
         page.get_by_role("link", name="Go back in time").click()
-        expect(page.get_by_text("may not read")).to_be_visible()
+        expect(page.get_by_text("do not have permission to read")).to_be_visible()
         expect(page.locator(".detail").get_by_role("button")).to_have_count(0)
         self.row("f/").click()
         expect(self.open_menu().filter(has_text=re.compile("Export|Import|Rename|Delete"))).to_have_text(["Export"])

@@ -108,17 +108,17 @@ class MarkTests(SharedServerCase):
         expect(slider).to_have_attribute("max", str(newest))
         self.assertEqual(panel.locator(".ticks path").get_attribute("d").count("M"), 3)
         then = page.locator("[data-title=Then]")
-        self.press("Earlier change")
+        self.press("Previous change")
         expect(then).to_have_text("second")
         page.keyboard.press("[")
         expect(then).to_have_text("first")
         slider.press("PageDown")
         expect(page.get_by_text("created since")).to_be_visible()
-        expect(page.get_by_role("button", name="Earlier change")).to_be_disabled()
+        expect(page.get_by_role("button", name="Previous change")).to_be_disabled()
         for key, value in (("PageUp", "first"), ("]", "second")):
             slider.press(key)
             expect(then).to_have_text(value)
-        self.press("Later change")
+        self.press("Next change")
         expect(page.get_by_label("Value of quiet/a")).to_have_value("third")
 
     def test_incomplete_marks(self) -> None:
@@ -143,7 +143,7 @@ class ComparedValueTests(SharedServerCase):
             self.put_all({f"c/one/{name}": one, f"c/other/{name}": other})
         page = self.open_page(f"{self.address}#/keys/c/one/")
         self.press("Compare")
-        rows = {name: page.get_by_role("row").filter(has=page.get_by_label(f"Choose c/one/{name}")) for name in cases}
+        rows = {name: page.get_by_role("row").filter(has=page.get_by_label(f"Select c/one/{name}")) for name in cases}
         expect(rows["beyond"]).to_contain_text("1.0 kB")
         for name, (_, _, marks) in cases.items():
             expect(rows[name].locator("mark")).to_have_text(marks)

@@ -32,7 +32,7 @@ class OperationTests(SharedServerCase):
         self.confirm("Copy 1 key")
         expect(page.get_by_role("heading", name="copy", exact=True)).to_be_visible()
         self.press("Rename")
-        expect(self.dialog(name="taken").get_by_role("group", name="Left out")).to_contain_text("taken")
+        expect(self.dialog(name="taken").get_by_role("group", name="Skipped")).to_contain_text("taken")
         expect(self.dialog().get_by_role("button", name="Rename")).to_be_disabled()
         self.confirm("Rename 1 key", name="moved")
         expect(page.get_by_role("heading", name="moved", exact=True)).to_be_visible()

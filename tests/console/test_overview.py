@@ -30,7 +30,7 @@ class OverviewTests(SharedServerCase):
         self.open_with({f"flags/{number}": "on" for number in range(6)} | {f"{MARKUP}/a": ""})
         page = self.page
         expect(page.locator(".overview h2")).to_have_text(self.server.name)
-        expect(page.locator(".overview")).to_contain_text("The cluster works")
+        expect(page.locator(".overview")).to_contain_text("The cluster is healthy")
         expect(page.get_by_role("link", name="Go back in time")).to_have_attribute("href", "#/keys/%")
         expect(page.locator(".bars li")).to_contain_text(["flags/ 6 keys", f"{MARKUP}/ 1 key"])
         self.put(f"{MARKUP}/a", MARKUP)
@@ -80,7 +80,9 @@ class OverviewTests(SharedServerCase):
         self.call(pb.LeaseRevokeRequest(ID=7))
         expect(rows).to_have_count(1)
         page.reload()
-        expect(page.locator(".lately li")).to_contain_text([f"went web {first.address}", f"came web {first.address}"])
+        expect(page.locator(".lately li")).to_contain_text(
+            [f"deregistered web {first.address}", f"registered web {first.address}"]
+        )
         expect(page.get_by_role("main")).not_to_contain_text("hunter2")
         expect(page.locator("main img")).to_have_count(0)
 
@@ -150,7 +152,7 @@ class OverviewTests(SharedServerCase):
         expect(line).to_have_attribute("d", re.compile("^M[^M]+$"))
         self.press("Last 5 minutes")
         expect(page.get_by_role("slider")).to_have_attribute("aria-valuemax", "2")
-        cards = ["--backup-dir", "is encrypted", "The certificates renew", "r1: up to date", "db2:2379: waits"]
+        cards = ["--backup-dir", "is encrypted", "Certificates are renewed", "r1: up to date", "db2:2379: waits"]
         expect(page.locator(".protection .card")).to_contain_text(cards)
 
     def test_empty_states(self) -> None:
@@ -193,7 +195,9 @@ class OwnServerTests(BrowserCase):
         page.get_by_role("link", name="Health").click()
         plot = page.get_by_role("slider", name="Latency")
         self.assertGreater(int(plot.get_attribute("aria-valuemax") or 0), 0)
-        expect(self.protection("Backups")).to_contain_text(re.compile("Newest: .* every 1 h.*waiting"))
+        expect(self.protection("Backups")).to_contain_text(
+            re.compile("Latest: .* every 1 h.*(backed up|awaiting backup)")
+        )
         expect(self.protection("Encryption")).to_contain_text("--encryption-key-file")
         expect(self.protection("Certificates")).to_contain_text(re.compile("valid until .* do not renew"))
         expect(self.protection("Replicas")).to_contain_text("--replica")

@@ -26,9 +26,9 @@ class PageTests(SharedServerCase):
         expect(page.get_by_role("treeitem")).to_have_count(1)
         page.route("**/users/view.js", lambda route: route.abort())
         page.get_by_role("link", name="Users").click()
-        expect(page.get_by_role("alert")).to_contain_text("The server of this page does not respond")
+        expect(page.get_by_role("alert")).to_contain_text("The console server is not responding")
         page.unroute("**/users/view.js")
-        self.press("Load the page again")
+        self.press("Reload the page")
         expect(page.get_by_role("main")).to_contain_text("Roles")
 
     def test_left_stream(self) -> None:
@@ -44,7 +44,7 @@ class PageTests(SharedServerCase):
         expect(page.get_by_role("treeitem")).to_have_count(1)
         self.console.send_signal(SIGINT)
         self.assertEqual(self.console.wait(timeout=5), -SIGINT)
-        expect(page.get_by_text("The server of this page does not respond")).to_be_visible()
+        expect(page.get_by_text("The console server is not responding")).to_be_visible()
         address = self.start_console("--port", port, "--read-only")
         expect(page.get_by_text("Open the address that the command printed")).to_be_visible()
         self.open_tab(address)

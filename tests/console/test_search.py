@@ -46,7 +46,7 @@ class SearchTests(SharedServerCase):
         with self.page.expect_event("requestfailed", lambda request: request.url.endswith("/search")):
             self.press("Cancel")
         self.server.resume()
-        self.press("Continue")
+        self.press("Resume")
         expect(self.page.locator("mark")).to_have_text("needle")
         expect(self.page.get_by_role("progressbar")).to_have_count(0)
 
@@ -76,7 +76,7 @@ class SecretTests(SharedServerCase):
         expect(hidden).to_be_visible()
         self.assertNotIn("hunter", self.page.content())
         expect(self.page.get_by_role("columnheader", name="Author")).to_have_count(0)
-        self.page.get_by_role("button", name="Put back").last.click()
+        self.page.get_by_role("button", name="Restore").last.click()
         expect(self.dialog().get_by_role("button", name="Show the value")).to_be_visible()
         self.assertNotIn("hunter", self.page.content())
         self.page.keyboard.press("Escape")

@@ -83,7 +83,7 @@ class TreeTests(SharedServerCase):
         search.fill("config/we")
         expect(self.row("web/")).to_be_visible()
         search.fill("smtp")
-        expect(self.page.get_by_text("No key starts with this")).to_be_visible()
+        expect(self.page.get_by_text("No keys have this prefix")).to_be_visible()
         search.press("Enter")
         expect(self.page.get_by_role("treeitem")).to_have_text(["SMTP", "config/web/smtp_host"])
         self.put("my/smtp", "x")

@@ -40,17 +40,17 @@ class ClusterTests(BrowserCase):
         faulty.start()
         self.server = next(each for each in cluster.members if each is not faulty)
         self.open_console(view="cluster")
-        self.press("Compare the members' data")
+        self.press("Check data consistency")
         findings = self.page.locator(".findings")
         expect(findings).to_contain_text(f"the data of {faulty.name} differs from that of m")
         alarm = AlarmRequest(action=AlarmRequest.ACTIVATE, memberID=cluster.id_of(faulty), alarm=CORRUPT)
         self.assertEqual(self.client(self.server).call(alarm).code, 0)
-        expect(self.page.locator(".summary")).to_contain_text("CORRUPT: the cluster has an alarm")
+        expect(self.page.locator(".summary")).to_contain_text("CORRUPT: an alarm is active")
         expect(self.page.locator(".alarm")).to_contain_text(f"CORRUPT on {faulty.name}")
         expect(findings).to_contain_text(f"the data of {faulty.name} differs from that of the other members")
         self.press("Disarm")
         self.confirm("Disarm")
-        expect(self.page.locator(".summary")).to_contain_text("The cluster works")
+        expect(self.page.locator(".summary")).to_contain_text("The cluster is healthy")
         expect(findings).to_contain_text("no alarms")
         self.press("Check again")
         expect(findings).not_to_contain_text("differs")
@@ -78,14 +78,14 @@ class ClusterTests(BrowserCase):
         server.start()
         self.server = server
         self.open_console(view="cluster")
-        expect(self.page.get_by_text("Only the latency of m1 is known: cannot read the metrics")).to_be_visible()
+        expect(self.page.get_by_text("Only latency is available for m1: cannot read the metrics")).to_be_visible()
         requests = self.page.get_by_role("slider", name="Requests")
         expect(requests).to_have_count(0)
         expect(self.page.locator(".findings")).to_contain_text("the load and disk latency of m1 are unknown")
         server.options += (f"--advertise-client-urls={server.endpoint},{url}",)
         server.restart()
         expect(requests).to_be_visible()
-        expect(self.page.get_by_text("Only the latency of m1")).to_have_count(0)
+        expect(self.page.get_by_text("Only latency is available for m1")).to_have_count(0)
 
     def test_replica(self) -> None:
         """A replica is added with the settings that the page shows, and is not offered a promotion."""
@@ -225,7 +225,7 @@ class UserTests(BrowserCase):
         """No line ends within a command, however narrow the page is."""
         self.start_server()
         page = self.open_console(view="users")
-        self.press("Turn on")
+        self.press("Enable")
         commands = page.get_by_role("dialog").locator("code")
         expect(commands).to_have_text(["tkv ui", "--user root"])
         for width in range(320, 600, 20):

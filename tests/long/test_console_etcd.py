@@ -35,7 +35,9 @@ class Etcd35Tests(BrowserCase):
         expect(page.locator(".latest li").first).to_contain_text("revision 24")
         self.show("Services")
         expect(page.locator(".service tbody tr")).to_contain_text(["revision 2"])
-        expect(page.locator(".lately li")).to_contain_text(["went web b.example:80 revision 4", "came", "came"])
+        expect(page.locator(".lately li")).to_contain_text(
+            ["deregistered web b.example:80 revision 4", "registered", "registered"]
+        )
 
     def test_quotas(self) -> None:
         """The view says that etcd has no quotas, which is not an error."""
@@ -74,7 +76,7 @@ class Etcd35Tests(BrowserCase):
         self.show("Leases & locks")
         expect(page.locator(".queue")).to_contain_text(re.compile("Held by lease 0+30 .*since before 20"))
         self.press("Revoke lease")
-        self.confirm("Revoke, and delete 1 key")
+        self.confirm("Revoke and delete 1 key")
         expect(page.get_by_text("There are no leases.")).to_be_visible()
 
     def test_folder(self) -> None:
@@ -110,9 +112,9 @@ class Etcd35Tests(BrowserCase):
         expect(page.get_by_text("Read and write all keys that start with a/")).to_be_visible()
         page.get_by_label("Key", exact=True).fill("b/1")
         self.press("Check")
-        expect(page.get_by_text("No, alice may not write the key b/1.")).to_be_visible()
+        expect(page.get_by_text("No, alice cannot write the key b/1.")).to_be_visible()
         self.show("Cluster")
-        expect(page.locator(".summary")).to_contain_text("The cluster works")
+        expect(page.locator(".summary")).to_contain_text("The cluster is healthy")
         expect(page.locator("main button")).to_have_text(["Check again"])
 
     def test_cluster(self) -> None:
@@ -126,13 +128,13 @@ class Etcd35Tests(BrowserCase):
         corrupt(faulty, b"k")
         faulty.start()
         page = self.open_console(view="cluster")
-        expect(page.locator(".summary")).to_contain_text("The cluster works: 3 of 3 voting members respond")
+        expect(page.locator(".summary")).to_contain_text("The cluster is healthy: 3 of 3 voting members are up")
         expect(page.get_by_role("slider", name="Requests")).to_be_visible()
-        self.press("Compare the members' data")
+        self.press("Check data consistency")
         expect(page.locator(".findings")).to_contain_text(f"the data of {faulty.name} differs")
         self.card(self.server.name).get_by_role("button", name="Make leader").click()
         self.confirm("Make leader")
-        expect(page.locator(".summary")).to_contain_text(f"{self.server.name} leads")
+        expect(page.locator(".summary")).to_contain_text(f"{self.server.name} is the leader")
         self.press("Defragment")
         self.confirm("Defragment")
         expect(page.get_by_text("Defragmented 3 members")).to_be_visible()

@@ -28,8 +28,8 @@ class TwistedkvTests(BrowserCase):
         entries = page.locator(".deletions li")
         expect(entries).to_contain_text(["/shop/, 2,500 keys"])
         entries.get_by_role("button").click()
-        self.confirm("Bring back 2,500 keys")
-        expect(entries).to_contain_text(["already back"])
+        self.confirm("Restore 2,500 keys")
+        expect(entries).to_contain_text(["already restored"])
         found = self.call(pb.RangeRequest(key=b"/shop/", range_end=b"/shop0")).kvs
         self.assertEqual([each.value for each in found], KEYS)
 

@@ -18,7 +18,7 @@ _NO_QUORUM: Final = (
     "the cluster has no quorum: most of its members are down, or cannot be reached from this server. "
     "The Cluster tab shows which members to start"
 )
-_NO_ANSWER: Final = "the cluster has not answered in time: it may be overloaded, or have no quorum. Run `tkv doctor`"
+_NO_ANSWER: Final = "the cluster did not respond in time: it may be overloaded, or have no quorum. Run `tkv doctor`"
 
 
 async def describe_failure(channel: Channel, error: KVError) -> str:

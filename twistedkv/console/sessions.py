@@ -34,7 +34,7 @@ class ReadOnlyError(KVError):
 class SignedOutError(KVError):
     """The page asks the user to sign in again."""
 
-    code, text = Code.UNAUTHENTICATED, "this browser has not signed in, or its session has ended"
+    code, text = Code.UNAUTHENTICATED, "this browser has not signed in, or its session has expired"
 
 
 @dataclass(eq=False)

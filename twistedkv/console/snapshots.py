@@ -58,7 +58,7 @@ class SnapshotDownload:
 
     async def pieces(self) -> AsyncGenerator[bytes, None]:
         """Yield the file. If this raises an error, the file is not complete."""
-        self.error = RPCError(Code.CANCELLED, "the browser has cancelled the download")  # unless we get to the end
+        self.error = RPCError(Code.CANCELLED, "the browser cancelled the download")  # unless we get to the end
         try:
             yield self._first.blob
             self.sent_bytes += len(self._first.blob)
@@ -113,7 +113,7 @@ class SnapshotDownloads:
             until_s = reactor.seconds() + _START_TIMEOUT_S
             while name in self._waiting:
                 if reactor.seconds() >= until_s:
-                    raise RPCError(Code.DEADLINE_EXCEEDED, "the browser has not started the download")
+                    raise RPCError(Code.DEADLINE_EXCEEDED, "the browser did not start the download")
                 await deferLater(reactor, _REPORT_INTERVAL_S)
         finally:
             if self.take(name) is not None:

@@ -102,7 +102,9 @@ async def defragment(session: Session, parameters: Mapping[str, Any]) -> AsyncGe
         cluster = await get_cluster_status(session.channel)
         member_id = _member_id(text)
         if member_id not in cluster.answers:
-            raise RPCError(Code.UNAVAILABLE, f"{text} does not respond, so the others were not defragmented")
+            raise RPCError(
+                Code.UNAVAILABLE, f"{text} is not responding, so the remaining members were not defragmented"
+            )
         endpoint, before = cluster.answers[member_id]
         yield {"id": text, "size": before.dbSize}
         async with session.channel.only(endpoint) as server:

@@ -111,7 +111,7 @@ async def disable_instance(session: Session, parameters: Mapping[str, Any]) -> N
     session.check_may_change()
     reason = parameter_of(parameters, "reason", str, "")
     if len(reason) > MAX_REASON_LENGTH:
-        raise RPCError(Code.INVALID_ARGUMENT, f"a reason can have {MAX_REASON_LENGTH} characters")
+        raise RPCError(Code.INVALID_ARGUMENT, f"the reason can have at most {MAX_REASON_LENGTH} characters")
     await begin_maintenance(session.channel, await _chosen(session, parameters), reason)
 
 
@@ -126,7 +126,7 @@ async def _chosen(session: Session, parameters: Mapping[str, Any]) -> Status:
     for status in await read_statuses(session.channel, service) if is_service_name(service) else ():
         if status.instance.address == address:
             return status
-    raise RPCError(Code.NOT_FOUND, "this instance is not registered any more")
+    raise RPCError(Code.NOT_FOUND, "this instance is no longer registered")
 
 
 async def read_service_changes(session: Session, parameters: Mapping[str, Any]) -> object:

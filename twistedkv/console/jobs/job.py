@@ -20,7 +20,7 @@ from twistedkv.protocols.status import for_client
 from twistedkv.waiting.deferreds import DeferredGroup
 
 CONSOLE_STOPPED: Final = "the console was stopped"
-_ABORTED: Final = f"{CONSOLE_STOPPED} before the cluster had answered, so one more transaction may have been applied"
+_ABORTED: Final = f"{CONSOLE_STOPPED} before the cluster responded, so one more transaction may have been applied"
 
 _log = Logger()
 

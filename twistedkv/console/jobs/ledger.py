@@ -35,7 +35,7 @@ class JobGoneError(KVError):
     """The job is not among the session's latest."""
 
     code = Code.NOT_FOUND
-    text = "the console no longer remembers this change; to take it back, revert its folder to an earlier time"
+    text = "the console no longer remembers this change; to undo it, revert its folder to an earlier time"
 
 
 class UndoneError(KVError):
@@ -72,7 +72,7 @@ class Ledger:
     def keep(self, subject: Subject, plan: Plan, claim: Claim) -> str:
         """Keep a plan for :meth:`apply`, take over its claim, and return its ID."""
         if self._is_closing:
-            raise RPCError(Code.CANCELLED, "nothing was changed: the session has ended, or the console is stopping")
+            raise RPCError(Code.CANCELLED, "nothing was changed: the session has expired, or the console is stopping")
         if len(self._previews) == MAX_PREVIEWS:
             self._drop_preview(next(iter(self._previews)))
         plan_id = secrets.token_urlsafe(12)
@@ -133,12 +133,12 @@ class Ledger:
             KVError: the job cannot be undone.
         """
         if job.state is State.RUNNING:
-            raise RPCError(Code.FAILED_PRECONDITION, "this change is still running; stop it, or wait until it ends")
+            raise RPCError(Code.FAILED_PRECONDITION, "this change is still running; stop it, or wait for it to finish")
         if self.is_undone(job.id):
             raise UndoneError
         if job.receipt is None:
             advice = f"revert its keys to revision {job.revision_before} instead"
-            raise RPCError(Code.NOT_FOUND, f"the console needed the memory for undoing this change; {advice}")
+            raise RPCError(Code.NOT_FOUND, f"the undo data for this change was discarded to free memory; {advice}")
         return job.receipt
 
     def stop_jobs(self) -> None:

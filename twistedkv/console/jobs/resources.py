@@ -25,7 +25,10 @@ T = TypeVar("T")
 class BusyError(KVError):
     """Plans that are being made or applied have used up the memory."""
 
-    code, text = Code.RESOURCE_EXHAUSTED, "the console is busy with other large changes; try again when they have ended"
+    code, text = (
+        Code.RESOURCE_EXHAUSTED,
+        "the console is busy with other large changes; try again when they have finished",
+    )
 
 
 @dataclass(eq=False, slots=True)

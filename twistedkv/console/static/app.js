@@ -56,7 +56,7 @@ function showHelp() {
   const rows = listShortcuts().map(
     ([key, text]) => html`<tr><th scope="row"><kbd>${key}</kbd></th><td>${text}</td></tr>`,
   );
-  inform("Keyboard", html`<table><tbody>${rows}</tbody></table>`);
+  inform("Keyboard shortcuts", html`<table><tbody>${rows}</tbody></table>`);
 }
 
 async function signOut() {
@@ -78,7 +78,7 @@ function headerButton(name, label, act, text) {
 function Unavailable() {
   return html`<div class="card">
     <p class="error" role="alert">${NO_RESPONSE}</p>
-    <button onClick=${() => location.reload()}>Load the page again</button>
+    <button onClick=${() => location.reload()}>Reload the page</button>
   </div>`;
 }
 
@@ -92,7 +92,7 @@ function App({ session }) {
   const switchTheme = useTheme();
   const [lastPaths] = useState(/** @type {Record<string, string>} */ ({})); // by the name of the view
   lastPaths[name] = path;
-  useShortcut("?", "Show this list", showHelp);
+  useShortcut("?", "Show keyboard shortcuts", showHelp);
   useEffect(() => {
     document.title = `${view.title} · ${session.name || session.servers[0]}`;
   }, [view]);
@@ -113,7 +113,7 @@ function App({ session }) {
       <${HealthBadge} />
       ${session.hasPassword && headerButton("leave", `Sign out ${session.user}`, signOut, session.user)}
       ${!session.isReadOnly && headerButton("undo", "Your changes", showMadeChanges)}
-      ${headerButton("moon", "Switch between light and dark", switchTheme)}
+      ${headerButton("moon", "Toggle dark mode", switchTheme)}
       ${headerButton("help", "Keyboard shortcuts", showHelp)}
     </header>
     <main>

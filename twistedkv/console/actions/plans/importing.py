@@ -62,7 +62,10 @@ async def plan_upload(planner: Planner, session: Session, upload: Upload, reserv
         plan.warn(upload.name.encode(errors="replace"), "; ".join(notes))
     for folder, kept in plan.kept.items():
         others = f" and {kept.count - 1:,} more" if kept.count > 1 else ""
-        plan.warn(folder, f"the file lacks {name_of(kept.keys[0])}{others}; an import here deletes no keys")
+        plan.warn(
+            folder,
+            f"the file does not contain {name_of(kept.keys[0])}{others}; importing in the console does not delete keys",
+        )
     return plan
 
 
@@ -101,7 +104,7 @@ def _records(upload: Upload, warn: Warn) -> Iterator[KeyValue]:
             raise RecordError("the name of a key would be empty; enter a prefix for the keys")
         if names.setdefault(key, name) != name:  # one of the two values would be lost unseen
             one, other, both = map(name_of, (names[key], name, key))
-            raise RecordError(f"both {one} and {other} would become {both}; enter the prefix that is to be replaced")
+            raise RecordError(f"both {one} and {other} would become {both}; enter the prefix to replace")
         record.key = key
         yield record
     if neighbours.unintended is not None:

@@ -85,22 +85,22 @@ export function View({ path }) {
   const shown = [...changes, ...older].filter((change) => atob(change.name).startsWith(start));
   return html`<div class="changes">
     <div class="toolbar">
-      <input type="search" placeholder="Keys that start with" aria-label="Show changes of keys that start with"
+      <input type="search" placeholder="Key prefix" aria-label="Filter changes by key prefix"
         spellcheck=${false} value=${prefix} onInput=${withValue(setPrefix)} />
-      <button aria-pressed=${isPaused} onClick=${() => setPaused(!isPaused)}>${isPaused ? "Continue" : "Pause"}</button>
+      <button aria-pressed=${isPaused} onClick=${() => setPaused(!isPaused)}>${isPaused ? "Resume" : "Pause"}</button>
       <button onClick=${clear}>Clear</button>
       <span class="muted">${countLabel(counts.seen, "change")} since you opened this view</span>
     </div>
-    ${problem && html`<p class="error" role="alert">Changes are not shown at the moment: ${problem}</p>`}
+    ${problem && html`<p class="error" role="alert">Live updates are unavailable: ${problem}</p>`}
     ${
       failure &&
       !problem &&
       !isCleared &&
-      html`<p role="alert"><span class="error">Earlier changes could not be read: ${failure}</span>
+      html`<p role="alert"><span class="error">Could not load earlier changes: ${failure}</span>
         ${" "}<button onClick=${() => setAttempt(attempt + 1)}>Try again</button></p>`
     }
     ${earlier.skipped > 0 && html`<p class="muted">Not shown: ${countLabel(earlier.skipped, "earlier change")}.</p>`}
-    ${counts.skipped > 0 && html`<p class="muted">${numberLabel(counts.skipped)} changes came too fast to show.</p>`}
+    ${counts.skipped > 0 && html`<p class="muted">${numberLabel(counts.skipped)} changes arrived too fast to show.</p>`}
     ${!shown.length && emptyState("pulse", nothingYet(prefix, isPaused))}
     <ol class="log">${shown.map(lineOf)}</ol>
   </div>`;
@@ -108,9 +108,9 @@ export function View({ path }) {
 
 /** Why the log is empty, and what to do. @param {string} prefix @param {boolean} isPaused */
 function nothingYet(prefix, isPaused) {
-  if (isPaused) return html`<p><strong>The log is paused.</strong><br />Press Continue to see changes again.</p>`;
+  if (isPaused) return html`<p><strong>The log is paused.</strong><br />Click Resume to see new changes.</p>`;
   const advice = prefix
-    ? "No key that starts with this text is among the few changes in this log. Its folder shows earlier times."
+    ? "No recent changes match this prefix. Open its folder to see older history."
     : html`Leave this view open while you deploy, or change one of the <a href="#/keys">keys</a>.`;
   return html`<p><strong>Changes appear here as they happen.</strong><br />${advice}</p>`;
 }
@@ -128,7 +128,7 @@ function Change({ change }) {
   const address = addressOf(change.name);
   const label = keyLabel(change.name);
   const value = change.isDeleted
-    ? html`<a href=${address} aria-label="See the history of ${label}">${icon("clock")}See the history</a>`
+    ? html`<a href=${address} aria-label="View history of ${label}">${icon("clock")}View history</a>`
     : html`<${Secret} name=${change.name} value=${change.preview} bytes=${change.bytes}
       >${toText(change.preview) ?? sizeLabel(change.bytes)}<//>`;
   return html`<li class="${kind} ${change.isMarked ? "is-marked" : ""}">

@@ -50,7 +50,7 @@ export function Findings({ cause, canCompare, canRestore }) {
   const found = [...checks.found, ...comparison.found, ...restore.found];
   found.sort((one, other) => ORDER.indexOf(one.level) - ORDER.indexOf(other.level));
   return html`<section aria-labelledby="findings-title">
-    <h2 id="findings-title">${icon("search")}Findings</h2>
+    <h2 id="findings-title">${icon("search")}Diagnostics</h2>
     ${found.some((each) => each.advice) && html`<p class="muted">Run the commands below with <code>tkv</code>.</p>`}
     ${[checks, comparison, restore].map(({ error }) => error && html`<p class="error" role="alert">${error}</p>`)}
     <ul class="findings" aria-busy=${checks.busy || comparison.busy || restore.busy}>
@@ -68,14 +68,14 @@ export function Findings({ cause, canCompare, canRestore }) {
       ${
         canRestore &&
         html`<button disabled=${restore.busy} onClick=${restore.run}>
-          ${restore.busy ? "Restoring…" : "Test the backup"}
+          ${restore.busy ? "Verifying…" : "Verify backup"}
         </button>`
       }
       ${
         canCompare &&
         html`
-          <button disabled=${comparison.busy} onClick=${comparison.run}>Compare the members' data</button>
-          <span class="muted">${comparison.busy ? "Comparing…" : "Each member reads all its data to compare it."}</span>
+          <button disabled=${comparison.busy} onClick=${comparison.run}>Check data consistency</button>
+          <span class="muted">${comparison.busy ? "Comparing…" : "This check reads all data on every member."}</span>
         `
       }
     </div>

@@ -22,8 +22,8 @@ function Space({ member }) {
     ${sizeLabel(size)}${size > used && html` <span class="muted">(${sizeLabel(used)} in use)</span>`}
     ${
       quota > 0 &&
-      html`<meter min="0" max="1" high="0.8" value=${share} aria-label="Share of the quota">${share}</meter>
-        <span class="muted">${Math.round(share * 100)} % of the quota of ${sizeLabel(quota)}</span>`
+      html`<meter min="0" max="1" high="0.8" value=${share} aria-label="Quota usage">${share}</meter>
+        <span class="muted">${Math.round(share * 100)} % of the ${sizeLabel(quota)} quota</span>`
     }
   `;
 }
@@ -55,7 +55,7 @@ export function Member({ member, cluster, rights }) {
       ${
         hasStatus &&
         html`
-          <dt>Release</dt><dd>${member.release}</dd>
+          <dt>Version</dt><dd>${member.release}</dd>
           <dt>Database</dt><dd><${Space} member=${member} /></dd>
           <dt>Raft index</dt>
           <dd>${numberLabel(member.index)} <span class="muted">(${lag}, term ${member.term})</span></dd>

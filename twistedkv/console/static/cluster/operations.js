@@ -19,11 +19,11 @@ function quorumEffect({ voters, up }, more, moreUp) {
   const voting = countLabel(after.voters, "voting member");
   const left = after.up - quorum;
   if (left < 0) {
-    return `The cluster would stop: ${quorum} of ${voting} would have to respond, and only ${after.up} would.`;
+    return `The cluster would lose quorum: ${quorum} of ${voting} would have to respond, and only ${after.up} would.`;
   }
   const survives = left
-    ? `It survives the failure of ${countLabel(left, "member")}.`
-    : "It does not survive a failure.";
+    ? `It can tolerate the failure of ${countLabel(left, "member")}.`
+    : "It cannot tolerate any member failure.";
   return `The cluster will have ${voting}, of which ${quorum} must respond. ${survives}`;
 }
 
@@ -72,26 +72,26 @@ export async function addMember({ votes }) {
 export async function promoteMember({ votes }, member) {
   const done = await confirm({
     title: `Promote ${member.name}?`,
-    content: html`<p>The learner gets a vote. ${quorumEffect(votes, 1, member.isUp ? 1 : 0)}</p>`,
+    content: html`<p>The learner becomes a voting member. ${quorumEffect(votes, 1, member.isUp ? 1 : 0)}</p>`,
     action: "Promote",
     act: async (_, report, signal) => {
       report(WAITING);
       await ask("promote-member", { id: member.id }, signal);
     },
   });
-  if (done) notify(`${member.name} has a vote now.`);
+  if (done) notify(`${member.name} is now a voting member.`);
 }
 
 /** @param {server.Cluster} cluster @param {server.Member} member */
 export async function removeMember({ votes }, member) {
   const effect = member.isLearner
-    ? "A learner has no vote, so the quorum stays as it is."
+    ? "A learner does not vote, so the quorum is unchanged."
     : quorumEffect(votes, -1, member.isUp ? -1 : 0);
   const done = await confirm({
     title: `Remove ${member.name}?`,
     content: html`
-      <p>A removed member cannot join again with its old data.${" "}
-        ${member.isLeader && "Another member becomes the leader first."}</p>
+      <p>A removed member cannot rejoin with its old data.${" "}
+        ${member.isLeader && "Leadership is transferred to another member first."}</p>
       <p>${effect}</p>
     `,
     action: "Remove",
@@ -108,11 +108,11 @@ export async function removeMember({ votes }, member) {
 export async function moveLeader(member) {
   const done = await confirm({
     title: `Make ${member.name} the leader?`,
-    content: html`<p>Writes wait for a moment while the leader changes. The quorum stays as it is.</p>`,
+    content: html`<p>Writes pause briefly while leadership is transferred. The quorum is unchanged.</p>`,
     action: "Make leader",
     act: () => ask("move-leader", { id: member.id }),
   });
-  if (done) notify(`${member.name} is the leader now.`);
+  if (done) notify(`${member.name} is now the leader.`);
 }
 
 /** @param {server.Member[]} members */
@@ -125,7 +125,7 @@ export async function defragment(members) {
   const done = await confirm({
     title: `Defragment ${countLabel(asked.length, "member")}?`,
     content: html`<p>
-      Releases up to ${sizeLabel(unused)} of disk space. A member may not respond while it is defragmented, so the
+      Frees up to ${sizeLabel(unused)} of disk space. A member may not respond while it is defragmented, so the
       members are defragmented one at a time, and the leader last.
     </p>`,
     action: "Defragment",
@@ -138,8 +138,7 @@ export async function defragment(members) {
       }
     },
   });
-  if (done)
-    notify(`Defragmented ${countLabel(asked.length, "member")}, and released ${sizeLabel(Math.max(0, freed))}.`);
+  if (done) notify(`Defragmented ${countLabel(asked.length, "member")} and freed ${sizeLabel(Math.max(0, freed))}.`);
 }
 
 export async function saveSnapshot() {
@@ -157,20 +156,21 @@ export async function saveSnapshot() {
       }
     },
   });
-  if (done) notify("Saved the snapshot in your downloads.");
+  if (done) notify("Downloaded the snapshot.");
 }
 
 /** @param {server.Alarm} alarm @param {string} name of the member */
 export async function disarm({ member, alarm }, name) {
   /** @type {Record<string, string | undefined>} */
   const advice = {
-    NOSPACE: `Writes are accepted again. Free space first, or the alarm returns: delete keys, compact and defragment,
-      or increase the quota.`,
-    CORRUPT: "The cluster accepts requests again, although the data of this member differs. Replace the member first.",
+    NOSPACE: `Writes will be accepted again. Free space first, or the alarm recurs: delete keys, compact and
+      defragment, or increase the quota.`,
+    CORRUPT:
+      "The cluster will accept requests again, although this member's data is inconsistent. Replace the member first.",
   };
   await confirm({
     title: `Disarm ${alarm} of ${name}?`,
-    content: html`<p>${advice[alarm] ?? "The alarm is deleted."}</p>`,
+    content: html`<p>${advice[alarm] ?? "The alarm will be cleared."}</p>`,
     action: "Disarm",
     dangerous: true,
     act: () => call("maintenance/alarm", { action: "DEACTIVATE", memberID: BigInt(`0x${member}`).toString(), alarm }),

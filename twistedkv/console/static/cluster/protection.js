@@ -19,16 +19,16 @@ function backups(members) {
   const advice = html`Restart ${namesOf(missing)} with <code>--backup-dir=s3://BUCKET/PREFIX</code>, or with a
     directory on another machine.`;
   const all = members.map((member) => member.protection).filter((each) => each.backupEvery);
-  if (!all.length) return { state: "off", level: "warning", lines: ["There are no automatic backups.", advice] };
+  if (!all.length) return { state: "off", level: "warning", lines: ["Automatic backups are not configured.", advice] };
   const [{ backupTime, backupBytes, backupEvery }] = all.sort((one, other) => other.backupTime - one.backupTime);
   const waiting = Math.ceil(Math.max(...all.map((each) => each.changesWaiting ?? -1)));
   const isLate = Date.now() / 1000 - backupTime > LATE_INTERVALS * backupEvery || waiting > LATE_CHANGES_S;
-  const state = !backupTime ? "none yet" : isLate ? "late" : missing.length ? "partly" : "on";
+  const state = !backupTime ? "none yet" : isLate ? "overdue" : missing.length ? "partial" : "on";
   const lines = [
-    backupTime > 0 && html`Newest: <strong>${timeLabel(backupTime)}</strong>, ${sizeLabel(backupBytes)}`,
-    `A backup is made every ${durationLabel(backupEvery)}.`,
-    waiting === 0 && "No changes are waiting.",
-    waiting > 0 && `Changes have been waiting for ${durationLabel(waiting)}.`,
+    backupTime > 0 && html`Latest: <strong>${timeLabel(backupTime)}</strong>, ${sizeLabel(backupBytes)}`,
+    `Backups run every ${durationLabel(backupEvery)}.`,
+    waiting === 0 && "All changes are backed up.",
+    waiting > 0 && `Changes have been awaiting backup for ${durationLabel(waiting)}.`,
     missing.length > 0 && advice,
   ];
   return { state, level: state === "on" ? "good" : "warning", lines };
@@ -56,10 +56,10 @@ function certificates(members) {
   const manual = secure.filter((member) => !member.protection?.renews);
   const plain = members.filter((member) => !member.certificateEnd);
   const lines = [
-    html`${secure.length > 1 ? "The first to end" : "The certificate"}: <${Certificate} end=${end} />`,
+    html`${secure.length > 1 ? "First to expire" : "The certificate"}: <${Certificate} end=${end} />`,
     manual.length
-      ? `On ${namesOf(manual)}, certificates do not renew themselves. Replace them in time.`
-      : "The certificates renew themselves.",
+      ? `On ${namesOf(manual)}, certificates are not renewed automatically. Replace them before they expire.`
+      : "Certificates are renewed automatically.",
     plain.length > 0 && `Clients connect to ${namesOf(plain)} without TLS.`,
   ];
   const leftMs = end * 1000 - Date.now();
@@ -74,13 +74,13 @@ function standbys(found) {
   if (found.length) return { state: String(found.length), lines };
   const advice = html`A process with <code>--standby</code> takes over a member whose data is in a database server. To
     see it here, add it to <code>--endpoints</code> of <code class="command">tkv ui</code>.`;
-  return { state: "none known", lines: [advice] };
+  return { state: "none found", lines: [advice] };
 }
 
 /** @param {server.Member[]} members @returns {Verdict} */
 function replicas(members) {
   const found = members.filter((member) => member.isReplica);
-  const advice = html`A replica serves reads and watches without a vote. To add one, run${" "}
+  const advice = html`A replica serves reads and watches but does not vote. To add one, run${" "}
     <code>tkv member invite NAME --replica</code>.`;
   if (!found.length) return { state: "none", lines: [advice] };
   const lines = found.map(({ name, isUp, lag }) => {

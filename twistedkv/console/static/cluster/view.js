@@ -17,13 +17,13 @@ loadStyles("cluster/style.css");
 
 const RECENT_S = 300;
 const PLOTS = [
-  { value: "requests_per_s", title: "Requests", unit: "per second", hint: "of clients, by member" },
-  { value: "latency_ms", title: "Latency", unit: "ms", hint: "of a read that a majority confirms" },
+  { value: "requests_per_s", title: "Requests", unit: "per second", hint: "from clients, by member" },
+  { value: "latency_ms", title: "Latency", unit: "ms", hint: "of a linearizable read" },
   {
     value: "sync_ms",
     title: "Disk sync",
     unit: "ms",
-    hint: "mean time to write the log to the disk",
+    hint: "mean time to write the log to disk",
     idle: "Nothing has been written yet.",
   },
   { value: "events_per_s", title: "Watch events", unit: "per second", hint: "sent to clients" },
@@ -49,7 +49,7 @@ function Plots({ members, samples }) {
     </div>
     ${unmeasured.map(
       ({ name, metricsError }) => html`<p class="muted">
-        Only the latency of ${name} is known: ${metricsError}
+        Only latency is available for ${name}: ${metricsError}
       </p>`,
     )}
     <div class="plots">${PLOTS.map(({ idle = "No data yet.", ...plot }) => {
@@ -77,7 +77,7 @@ export function View() {
   if (!health || !votes || !members) {
     const error = problem || health?.text;
     if (error) return html`<div class="cluster"><p class="error" role="alert">${error}</p></div>`;
-    return html`<div class="cluster"><p class="muted">Asking the members…</p></div>`;
+    return html`<div class="cluster"><p class="muted">Loading cluster status…</p></div>`;
   }
   const cluster = { health, votes, alarms, members, standbys };
   const { state, text } = problem ? /** @type {const} */ ({ state: "unreachable", text: problem }) : health;

@@ -28,7 +28,7 @@ async function revoke(index, id) {
   await index.read([id]); // its keys may have changed
   const lease = index.leases.get(id);
   if (!lease) {
-    notify("This lease has already ended.");
+    notify("This lease has already expired or been revoked.");
     return;
   }
   const done = await confirm({
@@ -37,8 +37,8 @@ async function revoke(index, id) {
       ? html`<p>Deletes ${lease.count === 1 ? "this key" : `these ${countLabel(lease.count, "key")}`}:</p>
         <${Keys} lease=${lease} shown=${lease.keys.length} />
         ${lease.queues.length > 0 && html`<p>${LOCK_WARNING}</p>`}`
-      : html`<p>No keys are attached to this lease. The program that uses it has to get a new lease.</p>`,
-    action: lease.count ? `Revoke, and delete ${countLabel(lease.count, "key")}` : "Revoke",
+      : html`<p>No keys are attached to this lease. The program that uses it will need a new lease.</p>`,
+    action: lease.count ? `Revoke and delete ${countLabel(lease.count, "key")}` : "Revoke",
     dangerous: true,
     act: async () => {
       try {
@@ -63,7 +63,8 @@ async function revoke(index, id) {
  */
 export function Lease({ index, lease, rights, onChange, onError }) {
   const left = useSecondsLeft(lease.id);
-  const time = left === null ? "ended" : `${durationLabel(left ?? lease.ttl)} of ${durationLabel(lease.granted)} left`;
+  const time =
+    left === null ? "expired" : `${durationLabel(left ?? lease.ttl)} of ${durationLabel(lease.granted)} left`;
   const mayRevoke = !session.isReadOnly && lease.keys.every((key) => rights.mayChange(key)); // its keys are deleted
   /** @param {EventAt<HTMLElement>} event */
   const start = async ({ currentTarget: button }) => {

@@ -51,10 +51,10 @@ function Contender({ contender }) {
   const left = useSecondsLeft(lease);
   const label = !isRegular ? keyLabel(key) : value ? keyLabel(value) : `lease ${leaseLabel(lease)}`;
   const facts = [];
-  if (!lease) facts.push("a key without a lease, which stays until somebody deletes it");
+  if (!lease) facts.push("a key without a lease, which remains until it is deleted");
   else if (!isRegular) facts.push("a key that is not part of a lock or election");
   else if (value) facts.push(`lease ${leaseLabel(lease)}`);
-  if (left === null) facts.push("lease has ended");
+  if (left === null) facts.push("lease has expired");
   else if (left !== undefined) facts.push(`${durationLabel(left)} left if not renewed`);
   const link = html`<a href=${addressOf(key)}>${label}</a>`;
   const hidden = html`<${Secret} name=${key} value=${value} bytes=${contender.bytes}>${link}<//>`;
@@ -87,7 +87,7 @@ export function Queue({ name, queue }) {
   return html`<li class="card queue">
     <h3>${keyLabel(name)} ${first && html`<span class="kind badge">${isElection ? "Election" : "Lock"}</span>`}</h3>
     ${!queue && html`<p class="muted">Loading…</p>`}
-    ${queue?.count === 0 && html`<p class="muted">Free.</p>`}
+    ${queue?.count === 0 && html`<p class="muted">Not held.</p>`}
     ${
       queue &&
       queue.count > 0 &&

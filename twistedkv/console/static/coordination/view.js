@@ -22,13 +22,13 @@ const QUEUES_SHOWN = 20;
 const LEASES_SHOWN = 50;
 
 const REFUSED = html`<p>
-  Your user may not list the leases, because that needs permission to read all of their keys. To see a lock or an
-  election, type its whole name.
+  You do not have permission to list leases, which requires read access to all of their keys. To see a lock or an
+  election, enter its full name.
 </p>`;
-const NO_MATCH = html`<p class="empty">Nothing matches.</p>`;
+const NO_MATCH = html`<p class="empty">No matches.</p>`;
 const NO_LOCKS = emptyState(
   "lock",
-  html`No program holds a lock or leads. <code class="command">tkv lock NAME</code> acquires a
+  html`There are no active locks or elections. <code class="command">tkv lock NAME</code> acquires a
   lock, and <code class="command">tkv elect NAME VALUE</code> takes part in an election.`,
 );
 const NO_LEASES = emptyState(
@@ -93,7 +93,7 @@ export function View() {
       ${index.unread > 0 && html`<span role="status">Reading ${countLabel(index.unread, "more lease")}…</span>`}
     </div>
     ${index.isRefused && REFUSED}
-    ${problem && html`<p class="error" role="alert">${messageOf(problem)}. Trying again…</p>`}
+    ${problem && html`<p class="error" role="alert">${messageOf(problem)}. Retrying…</p>`}
     <section aria-labelledby="locks">
       <h2 id="locks">${icon("lock")}Locks and elections</h2>
       ${isLoaded && !index.isRefused && !names.length && (text ? NO_MATCH : NO_LOCKS)}

@@ -29,7 +29,7 @@ export function Deleted({ prefix, onChange }) {
     const before = Number(revision) - 1;
     const label = `${keyLabel(name) || "several folders"}${count > 1 ? `, ${countLabel(count, "key")}` : ""}`;
     const parameters = { prefix: deletion.prefix, revision: String(before), lastRevision, names };
-    const bringBack = () => confirmPlan("bring-back", parameters, `Bring back ${keyLabel(name) || "deleted keys"}`);
+    const bringBack = () => confirmPlan("bring-back", parameters, `Restore ${keyLabel(name) || "deleted keys"}`);
     /** The address may be the present one, so the link alone would do nothing. @param {Event} event */
     const look = (event) => {
       if (name !== prefix || count === 1) return;
@@ -37,13 +37,13 @@ export function Deleted({ prefix, onChange }) {
       onChange(before);
     };
     const action = isBack
-      ? html`<span class="badge good">already back</span>`
+      ? html`<span class="badge good">already restored</span>`
       : rights.mayChangeSome(deletion.prefix) &&
-        html`<button aria-label="Bring back ${label}" onClick=${bringBack}>Bring back</button>`;
+        html`<button aria-label="Restore ${label}" onClick=${bringBack}>Restore</button>`;
     return html`<li key="${revision} ${name}">
-      <a href=${addressBefore(deletion)} title="Show it as it was" onClick=${look}>${label}</a>
+      <a href=${addressBefore(deletion)} title="View before deletion" onClick=${look}>${label}</a>
       ${when(deletion)} ${action}
-      ${isCut && html`<p class="muted">This deletion may have begun earlier, and may have had more keys.</p>`}
+      ${isCut && html`<p class="muted">This deletion may have started earlier and included more keys.</p>`}
     </li>`;
   };
   return html`<div class="deletions">
@@ -61,13 +61,14 @@ function Part({ prefix, before, occasion, entry }) {
   const [goesOn, setGoesOn] = useState(false);
   const { changes = [], unlisted = 0, searched = undefined } = answer ?? {};
   const isEmpty = searched?.end && !changes.length && !goesOn;
-  const part = searched?.end === "complete" ? (before === "0" ? "" : " before that") : " in the part that was read";
+  const part =
+    searched?.end === "complete" ? (before === "0" ? "" : " before that") : " in the history searched so far";
   return html`
     ${changes.length > 0 && html`<ul>${changes.map(entry)}</ul>`}
-    ${isEmpty && html`<p class="muted">No key without a lease was deleted here${part}.</p>`}
+    ${isEmpty && html`<p class="muted">No keys without a lease were deleted here${part}.</p>`}
     ${
       unlisted > 0 &&
-      html`<p class="muted">Not listed: ${countLabel(unlisted, "smaller deletion")}. Each folder lists its own.</p>`
+      html`<p class="muted">Not listed: ${countLabel(unlisted, "smaller deletion")}. Open a folder for details.</p>`
     }
     ${
       goesOn && searched && !error

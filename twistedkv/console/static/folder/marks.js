@@ -54,12 +54,12 @@ export function useMarks(prefix, oldest) {
 
   const all = new Set([...(read?.revisions ?? []).map(Number), ...live]);
   const revisions = [...all].filter((each) => each > oldest).sort((one, other) => one - other);
-  if (error) return { revisions, note: `The changes cannot be marked: ${error}` };
+  if (error) return { revisions, note: `Could not mark changes: ${error}` };
   if (!read) return { revisions, note: "Looking for changes…" };
   const count = countLabel(revisions.length, "change");
   const isComplete = read.isComplete && !hasMissed && !isReading && live.length < MAX_LIVE_MARKS;
   if (!isComplete) return { revisions, note: `${count} marked; there may be more` };
-  return { revisions, note: revisions.length ? `${count} marked` : "No changes here in the history that is left" };
+  return { revisions, note: revisions.length ? `${count} marked` : "No changes in the retained history" };
 }
 
 /**

@@ -13,7 +13,7 @@ const MAX_ROWS = 5000; // as in folders.py
 const PAUSE_MS = 300; // at least, before a table is read again
 const PAUSE_FACTOR = 10; // times as long as the reading took, so that a large table does not keep the server busy
 const COMPACTED =
-  "This moment is no longer in the history, which has been compacted. " +
+  "This point in time has been compacted. " +
   "Click Now to see how far back you can still go. Older values are only in backups.";
 
 /** @typedef {Omit<server.Streams["table"][0], "limit">} Query */
@@ -77,14 +77,14 @@ export function useTable(query) {
     ${error && html`<p class="error" role="alert">${error}</p>`}
     ${
       progress &&
-      html`<p class="scope"><progress aria-label="Keys that were read" value=${progress.done}
+      html`<p class="scope"><progress aria-label="Keys read" value=${progress.done}
       max=${progress.of}></progress>${readingLabel(progress)}</p>`
     }`;
   const below =
     table &&
     table.count > shown &&
     html`<p class="scope rest">
-      ${numberLabel(shown)} of ${countLabel(table.count, "key")}${shown < MAX_ROWS ? "" : "; use the filter for others"}
+      ${numberLabel(shown)} of ${countLabel(table.count, "key")}${shown < MAX_ROWS ? "" : "; filter to find others"}
       ${shown < MAX_ROWS && html`<button onClick=${more}>Show more rows</button>`}
     </p>`;
   return { table, isStale: table?.input !== input, above, below };

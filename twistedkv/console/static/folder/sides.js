@@ -28,7 +28,7 @@ export function Sides({ prefix, otherPrefix, otherRevision, filter, rights, onRe
   const [ticked, setTicked] = useState(/** @type {server.Row[]} */ ([]));
   const [opened, setOpened] = useState(/** @type {string | null} */ (null));
   if (!table) return above;
-  if (!table.count) return html`${above}${emptyState("search", "There are no such keys on either side.")}`;
+  if (!table.count) return html`${above}${emptyState("search", "No matching keys on either side.")}`;
 
   const isPast = prefix === otherPrefix;
   const [own, other] = shortNames(prefix, otherPrefix);
@@ -84,7 +84,7 @@ export function Sides({ prefix, otherPrefix, otherRevision, filter, rights, onRe
         ${
           differs &&
           mayChoose &&
-          html`<input type="checkbox" aria-label="Choose ${keyLabel(key)}"
+          html`<input type="checkbox" aria-label="Select ${keyLabel(key)}"
             checked=${isTicked} onChange=${toggle} />`
         }
         ${nameLink(left ? prefix : otherPrefix, name)}
@@ -111,12 +111,12 @@ export function Sides({ prefix, otherPrefix, otherRevision, filter, rights, onRe
   };
   const summary = table.differing
     ? `${countLabel(table.differing, "difference")} in ${countLabel(table.count, "key")}`
-    : `No difference in ${countLabel(table.count, "key")}`;
+    : `No differences in ${countLabel(table.count, "key")}`;
   const hidden = chosen.filter((row) => !shown.has(row.name)).length;
-  const ticks = `${countLabel(chosen.length, "key")} chosen${hidden ? `, ${numberLabel(hidden)} not shown` : ""}`;
+  const ticks = `${countLabel(chosen.length, "key")} selected${hidden ? `, ${numberLabel(hidden)} not shown` : ""}`;
   return html`
     ${above}
-    <table class="folder sides" aria-label="Both sides of each key" aria-busy=${isStale}>
+    <table class="folder sides" aria-label="Side-by-side comparison" aria-busy=${isStale}>
       <thead><tr>
         <th scope="col">Key</th>${titles.map((title) => html`<th scope="col">${title}</th>`)}
         <th scope="col" class="state">Difference</th>
@@ -126,7 +126,7 @@ export function Sides({ prefix, otherPrefix, otherRevision, filter, rights, onRe
     ${below}
     <div class="table-bar">
       <strong role="status">${ticked.length ? ticks : summary}</strong>
-      ${ticked.length > 0 && html`<button class="quiet" onClick=${() => setTicked([])}>Clear the choice</button>`}
+      ${ticked.length > 0 && html`<button class="quiet" onClick=${() => setTicked([])}>Clear selection</button>`}
       ${button(prefix, otherPrefix)}
       ${!isPast && button(otherPrefix, prefix)}
     </div>`;
@@ -163,7 +163,7 @@ function restore(parameters) {
   const [target, source] = [prefix, otherPrefix].map((each) => keyLabel(each) || "all keys");
   const about = filter && `Only keys that match the filter “${keyLabel(filter)}”.`;
   if (prefix === otherPrefix) {
-    const what = parameters.names ? `the chosen keys${prefix ? ` in ${target}` : ""}` : target;
+    const what = parameters.names ? `the selected keys${prefix ? ` in ${target}` : ""}` : target;
     return askAbout({ stream: "restore", parameters, title: `Revert ${what} to revision ${otherRevision}?`, about });
   }
   return askAbout({

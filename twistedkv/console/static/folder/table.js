@@ -130,7 +130,7 @@ function Row({ name, link, cell, time, mayChange }) {
       mayChange &&
       html`<button class="quiet only-icon" onClick=${() => edit(draft ? undefined : null)}
         title=${draft ? "Discard this change" : "Remove"}
-        aria-label="${draft ? "Discard the change of" : "Remove"} ${label}">${icon(draft ? "undo" : "trash")}</button>`
+        aria-label="${draft ? "Discard the change to" : "Remove"} ${label}">${icon(draft ? "undo" : "trash")}</button>`
     }</td>
   </tr>`;
 }
@@ -170,5 +170,5 @@ async function warnIfOutdated(names, signal) {
     (name, at) => responses[at].response_range?.kvs?.[0].mod_revision !== drafts.get(name)?.revision,
   );
   if (!outdated.length) return "";
-  return `Since you began, somebody else has changed ${outdated.map(keyLabel).join(", ")}. You would overwrite that.`;
+  return `Someone else has changed ${outdated.map(keyLabel).join(", ")} since you started. Saving overwrites that.`;
 }

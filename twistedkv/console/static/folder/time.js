@@ -48,7 +48,7 @@ export function Slider({ prefix, revision, onChange }) {
       if (!seconds) return;
       const found = await ask("revision-at", { time: Math.floor(seconds) });
       if (found > EMPTY_STORE) onChange(found);
-      else setError("There were no keys yet at that time. Move the slider, or look at what was deleted lately.");
+      else setError("No keys existed at that time. Move the slider, or open Recently deleted.");
     } catch (failure) {
       setError(messageOf(failure));
     }
@@ -57,14 +57,14 @@ export function Slider({ prefix, revision, onChange }) {
   const ago = time
     ? `${clockLabel(time)}, ${durationLabel(Math.max(0, Math.round(Date.now() / 1000 - time)))} ago · `
     : "";
-  const label = isPast ? `${ago}revision ${revision}${revision <= oldest ? ", the oldest that is left" : ""}` : "Now";
+  const label = isPast ? `${ago}revision ${revision}${revision <= oldest ? ", the oldest available" : ""}` : "Now";
   /** @param {string} value */
   const choose = (value) => onChange(Number(value) < newest ? Math.max(Number(value), oldest) : 0);
   const marks = useMarks(prefix, line?.oldest ?? Infinity);
   const [earlier, later] = [stepBack(marks.revisions, revision), stepForward(marks.revisions, revision)];
   const go = (/** @type {number | undefined} */ target) => target === undefined || onChange(target);
-  useShortcut("[", "Go back by one change of the folder", () => go(earlier));
-  useShortcut("]", "Go forward by one change of the folder", () => go(later));
+  useShortcut("[", "Go to the folder's previous change", () => go(earlier));
+  useShortcut("]", "Go to the folder's next change", () => go(later));
   /** @param {KeyboardEvent} event */
   const press = (event) => {
     /** @type {Record<string, number | undefined>} */
@@ -81,13 +81,13 @@ export function Slider({ prefix, revision, onChange }) {
     aria-keyshortcuts=${key} aria-disabled=${target === undefined} onClick=${() => go(target)}>${icon(name)}</button>`;
   return html`<div class="time ${isPast ? "is-past" : ""}" role="group" aria-label="Go back in time">
     <div class="scale">
-      ${step("previous", "Earlier change", "[", earlier)}
+      ${step("previous", "Previous change", "[", earlier)}
       <div class="track">
         <input type="range" min=${oldest} max=${newest} value=${revision || newest} disabled=${oldest >= newest}
-          aria-label="Moment that is shown" aria-valuetext=${label} onInput=${withValue(choose)} onKeyDown=${press} />
+          aria-label="Point in time" aria-valuetext=${label} onInput=${withValue(choose)} onKeyDown=${press} />
         <${Ticks} marks=${marks.revisions} oldest=${oldest} newest=${newest} />
       </div>
-      ${step("next", "Later change", "]", later)}
+      ${step("next", "Next change", "]", later)}
     </div>
     <div class="moment"><strong aria-live="polite">${label}</strong><span class="muted">${marks.note}</span></div>
     <div class="jumps">
@@ -106,7 +106,7 @@ export function Slider({ prefix, revision, onChange }) {
       <button disabled=${!isPast} onClick=${() => onChange(0)}>Now</button>
     </div>
     <details open=${showsDeleted} onToggle=${toggle}>
-      <summary>Deleted lately</summary>
+      <summary>Recently deleted</summary>
       ${showsDeleted && html`<${Deleted} prefix=${prefix} onChange=${onChange} />`}
     </details>
     ${error && html`<p class="error" role="alert">${error}</p>`}

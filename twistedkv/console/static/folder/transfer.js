@@ -58,7 +58,7 @@ function ExportPreview({ parameters }) {
     ${error && html`<p class="error" role="alert">${error}</p>`}
     ${
       start &&
-      html`<p>The file has ${countLabel(start.of, "key")} with all values, secret ones too, and begins like this:</p>
+      html`<p>The file contains ${countLabel(start.of, "key")} with all values, including secrets. Preview:</p>
         <${Secret} name=${start.secret} isSecret=${Boolean(start.secret)}>
           <pre class="value change-list" tabindex="0">${start.text.slice(0, PREVIEW)}</pre>
         <//>`
@@ -100,10 +100,10 @@ function ImportFields({ prefix, problem, onChange }) {
   return html`
     <label>File<input type="file" required autofocus onChange=${choose} /></label>
     <div class="pair">
-      <label>Into the folder
+      <label>Destination folder
         <input value=${to} placeholder="none" spellcheck=${false} onInput=${withValue(setTo)} />
       </label>
-      <label>From the folder in the file
+      <label>Source folder in the file
         <input value=${from} placeholder="the whole file" spellcheck=${false} onInput=${withValue(setFrom)} />
       </label>
     </div>

@@ -29,7 +29,7 @@ export async function changeIfUnchanged(edits, text) {
     throw failure;
   });
   if (made === undefined) return false;
-  if (made === null) throw new Error("The connection was lost. Look at the key to see whether it was saved.");
+  if (made === null) throw new Error("The connection was lost. Check whether the key was saved.");
   if (!mayHaveChanged(made)) dismiss(made);
   if (made.state !== "done") throw new Error(sentence(made.problem) || "The change was stopped.");
   const [omitted] = made.omitted;

@@ -168,10 +168,10 @@ function Facts({ pair }) {
  * @param {{name: string, onContinue: (() => void) | false | null, onDiscard: () => void}} properties
  */
 function DraftOffer({ name, onContinue, onDiscard }) {
-  const copy = () => copyText(draftOf(name)?.text ?? "", "your text");
+  const copy = () => copyText(draftOf(name)?.text ?? "", "the draft");
   return html`<div class="draft">
-    <p>${icon("pencil")} Your edit of this value is not saved yet.</p>
-    <button onClick=${onContinue || copy}>${onContinue ? "Continue" : "Copy my text"}</button>
+    <p>${icon("pencil")} This value has unsaved changes.</p>
+    <button onClick=${onContinue || copy}>${onContinue ? "Continue" : "Copy draft"}</button>
     <button class="quiet" onClick=${onDiscard}>Discard</button>
   </div>`;
 }
@@ -240,6 +240,6 @@ function Text({ value, kind }) {
   }, [text, kind, syntax]);
   return html`
     <pre class="value" tabindex="0">${start}${isWhole && text.slice(SHOWN)}</pre>
-    ${!isWhole && text.length > SHOWN && html`<button onClick=${() => setWhole(true)}>Show the whole value</button>`}
+    ${!isWhole && text.length > SHOWN && html`<button onClick=${() => setWhole(true)}>Show full value</button>`}
   `;
 }

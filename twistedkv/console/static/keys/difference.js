@@ -5,7 +5,7 @@ import { useMemo } from "preact/hooks";
 import { html } from "../shared/html.js";
 import { countLabel } from "../shared/labels.js";
 
-const CONTEXT = 3; // equal lines that are shown around a difference
+const CONTEXT = 3; // unchanged lines that are shown around a difference
 const LONGEST_MS = 500; // then all that is left counts as changed
 const MAX_LINES = 500; // that differ; nobody reads more, and browsers are slow with long tables
 const LONG_LINE = 300; // characters; of a longer line, only the parts that differ are shown
@@ -101,7 +101,7 @@ function partsOf(left, right, deadline) {
  */
 export function Difference({ before, after, titles }) {
   const rows = useMemo(() => (before === after ? null : rowsOf(before ?? "", after ?? "")), [before, after]);
-  if (!rows) return html`<p class="empty">No difference.</p>`;
+  if (!rows) return html`<p class="empty">No differences.</p>`;
   /** @param {string | null} text */
   const state = (text) => (text === null ? " (does not exist)" : text === "" ? " (empty)" : "");
   const heads = [before, after].map((text, at) => titles[at] + state(text));
@@ -146,7 +146,7 @@ function equalRows(lines, head, tail) {
   if (hidden < 2) return lines.map(row);
   return [
     ...lines.slice(0, head).map(row),
-    noteRow(countLabel(hidden, "equal line")),
+    noteRow(countLabel(hidden, "unchanged line")),
     ...lines.slice(lines.length - tail).map(row),
   ];
 }

@@ -42,7 +42,7 @@ export function Editor({ pair, onClose }) {
   const [loaded, error] = useAnswer(() => Promise.all([import("./field.js"), draftOf(pair.key) ?? newDraft(pair)]), []);
   const waiting = useRef(/** @type {HTMLElement | null} */ (null));
   useLayoutEffect(() => waiting.current?.focus(), []); // what is typed too early must not count as shortcuts
-  if (error) return html`<p class="error" role="alert">${NO_RESPONSE} Then load this page again.</p>`;
+  if (error) return html`<p class="error" role="alert">${NO_RESPONSE} Then reload this page.</p>`;
   if (loaded) return html`<${Form} pair=${pair} onClose=${onClose} Field=${loaded[0].Field} start=${loaded[1]} />`;
   /** @param {KeyboardEvent} event */
   const press = (event) => {
@@ -98,7 +98,7 @@ function Form({ pair, onClose, Field, start }) {
       if (await putIfUnchanged(pair.key, value, base.mod_revision, `Saved ${keyLabel(pair.key)}.`)) {
         close();
       } else {
-        setError("Not saved: somebody else has changed the key.");
+        setError("Not saved: someone else has changed the key.");
       }
     } catch (failure) {
       setError(messageOf(failure));
@@ -117,10 +117,10 @@ function Form({ pair, onClose, Field, start }) {
     ${
       isOutdated &&
       html`<div class="card warning" role="alert">
-        <p>Somebody else has changed this key since you began. This is the difference from the value that you saw:</p>
-        <${StoredDifference} before=${stored} after=${pair.value ?? ""} kind=${kind} titles=${["You saw", "Now"]} />
+        <p>Someone else has changed this key since you started editing. These are their changes:</p>
+        <${StoredDifference} before=${stored} after=${pair.value ?? ""} kind=${kind} titles=${["Original", "Now"]} />
         <div class="actions">
-          <button onClick=${() => setBase(pair)}>Keep my text, and compare it with the new value</button>
+          <button onClick=${() => setBase(pair)}>Keep my edits and compare with the new value</button>
         </div>
       </div>`
     }
@@ -130,7 +130,7 @@ function Form({ pair, onClose, Field, start }) {
       isIndented &&
       html`<p><label>
         <input type="checkbox" checked=${keepsOneLine} onChange=${() => setKeepsOneLine(!keepsOneLine)} />${" "}
-        Save in one line, with the spacing that the value has now
+        Save on one line, keeping the current spacing
       </label></p>`
     }
     <h2>What will change</h2>

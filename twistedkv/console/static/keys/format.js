@@ -106,7 +106,7 @@ export async function problemOf(kind, text) {
   if (kind === "YAML") return yamlProblem(text);
   if (kind === "Hex") {
     const line = text.split("\n").findIndex((each) => /\S/.test(each.replace(/[0-9a-f]{2}/gi, ""))) + 1;
-    return line ? { text: "Write each byte as two digits from 0 to f.", line } : null;
+    return line ? { text: "Enter each byte as two hexadecimal digits.", line } : null;
   }
   const error = kind === "JSON" && jsonError(text);
   if (!error) return null;

@@ -72,14 +72,14 @@ export function History({ name, pair, mayChange }) {
     }
     const now = pair ? (pair.value ?? "") : null;
     await confirm({
-      title: `Put back the value of revision ${revision}?`,
+      title: `Restore the value of revision ${revision}?`,
       content: html`<${Comparison} name=${name} before=${now} after=${value}
         titles=${["Now", `Revision ${revision}`]} />`,
-      action: "Put back",
+      action: "Restore",
       act: async () => {
         const text = `Restored ${keyLabel(name)} to the value of revision ${revision}.`;
         if (!(await putIfUnchanged(name, value, pair?.mod_revision ?? "0", text))) {
-          throw new Error("Not changed: somebody else has changed the key in the meantime.");
+          throw new Error("Not changed: someone else has changed the key in the meantime.");
         }
       },
     });
@@ -93,10 +93,10 @@ export function History({ name, pair, mayChange }) {
   const preview = (each) => html`<${Secret} name=${name} value=${each.preview} bytes=${each.bytes}
     >${toText(each.preview) ?? sizeLabel(each.bytes)}<//>`;
   const problem = error && html`<p class="error" role="alert">${error}</p>`;
-  if (!compacted) return problem || html`<p class="empty" role="status">Reading the history… ${read || ""}</p>`;
+  if (!compacted) return problem || html`<p class="empty" role="status">Loading history… ${read || ""}</p>`;
   return html`
     ${problem}
-    ${!revisions.length && html`<p class="empty">Nothing is left of this key's history.</p>`}
+    ${!revisions.length && html`<p class="empty">No history is available for this key.</p>`}
     ${chosen.length > 1 && html`<${Compared} name=${name} revisions=${revisions} chosen=${chosen} select=${select} />`}
     ${
       revisions.length > 0 &&
@@ -118,7 +118,7 @@ export function History({ name, pair, mayChange }) {
               each.change !== "deleted" &&
               each.revision !== pair?.mod_revision &&
               html`
-                <button onClick=${() => restore(each.revision)}>Put back</button>`
+                <button onClick=${() => restore(each.revision)}>Restore</button>`
             }</td>
           </tr>`,
         )}</tbody>

@@ -24,7 +24,7 @@ loadStyles("folder/style.css");
 const SUGGESTED = 6; // folders to compare with
 const SETTLE_MS = 150; // without typing or sliding, before the table is read
 const REFRESH_MS = 2000; // between two measurements, while keys change
-const REFUSED = "Your user may not read all of these keys. Open one of your folders to see its table and its past.";
+const REFUSED = "You do not have permission to read all of these keys. Open one of your folders instead.";
 
 /** A value as it was when it last stayed the same for a moment. @template T @param {T} value */
 function useSettled(value) {
@@ -111,7 +111,7 @@ export function LevelDetail({ name, rights, start }) {
   const table = () => {
     if (other === null)
       return past ? beside(name, past) : html`<${Table} prefix=${name} filter=${filter} rights=${rights} />`;
-    return otherPrefix === name ? emptyState("columns", "Type the name of another folder.") : beside(otherPrefix, 0);
+    return otherPrefix === name ? emptyState("columns", "Enter a folder to compare with.") : beside(otherPrefix, 0);
   };
   const heading = name ? html`<${Breadcrumb} name=${name} />` : html`<h1>All keys</h1>`;
   if (!size && hasCode(error, Code.PERMISSION_DENIED)) return html`${heading}${emptyState("lock", REFUSED)}`;
@@ -132,7 +132,7 @@ export function LevelDetail({ name, rights, start }) {
     ${showsTime && html`<${Slider} prefix=${name} revision=${revision} onChange=${setRevision} />`}
     ${other !== null && html`<${OtherFolder} name=${name} other=${other} onChange=${setOther} />`}
     ${(size || !error) && table()}
-    ${isKey && html`<h2>The key with this name</h2><${KeyContent} name=${name} rights=${rights} />`}
+    ${isKey && html`<h2>Key with the same name</h2><${KeyContent} name=${name} rights=${rights} />`}
   `;
 }
 

@@ -21,7 +21,7 @@ export async function createKey(start) {
     content: html`
       <label>Name<input name="name" value=${start} required spellcheck=${false} autofocus /></label>
       <label>Value<textarea name="value" rows="6" spellcheck=${false}></textarea></label>
-      <label>Delete it after <input name="ttl" type="number" min="1" class="short" /> seconds (optional)</label>
+      <label>Expire after <input name="ttl" type="number" min="1" class="short" /> seconds (optional)</label>
     `,
     action: "Create",
     act: async (fields) => {

@@ -1,4 +1,4 @@
-// Which keys the user may change: buttons for changes that the cluster would refuse are not shown.
+// Scope the user may change: buttons for changes that the cluster would refuse are not shown.
 import { useMemo, useState } from "preact/hooks";
 import { call } from "../server/api.js";
 import { Code, hasCode } from "../server/request.js";
@@ -62,7 +62,7 @@ export class KeyRights {
   }
 
   /**
-   * Whether the user may change a key, or all keys of a range.
+   * Whether the user may change a key, or a range of keys.
    * @param {string} key base64
    * @param {string} [rangeEnd] base64
    */

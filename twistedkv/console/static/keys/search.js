@@ -11,27 +11,27 @@ export function SearchState({ tree, isAnywhere, setAnywhere }) {
   const top = tree.levels.get(tree.root);
   const { progress, isStopped } = top ?? {};
   const isEmpty = top && !progress && !top.entries.length && !top.error;
-  let status = isEmpty ? "No key starts with this text." : "Keys that start with this text";
+  let status = isEmpty ? "No keys have this prefix." : "Keys with this prefix";
   if (tree.words) {
     const found = `${countLabel(top?.entries.length ?? 0, "key")} found${top?.hasMore || progress ? " so far" : ""}`;
     status = progress && !isStopped ? "Searching names and values…" : found;
   }
   const advice = tree.words
-    ? "Each word has to occur in the name or the value of a key. Try fewer or shorter words."
+    ? "Every word must appear in the key's name or value. Try fewer or shorter words."
     : html`Press <kbd>Enter</kbd> to search inside all names and values.`;
   return html`<p class="scope">
       <span role="status">${status}</span>
       <button onClick=${() => setAnywhere(!isAnywhere)}>
-        ${isAnywhere ? "Only beginnings of names" : html`${icon("search")}Search names and values`}
+        ${isAnywhere ? "Search by prefix only" : html`${icon("search")}Search names and values`}
       </button>
     </p>
     ${
       progress &&
       html`<p class="scope">
-        <progress aria-label="Keys that were read" value=${progress.read} max=${progress.of || 1}></progress>
+        <progress aria-label="Keys read" value=${progress.read} max=${progress.of || 1}></progress>
         ${numberLabel(progress.read)} of ${countLabel(progress.of, "key")} read
         <button onClick=${() => (isStopped ? tree.search(true) : tree.cancelSearch())}>
-          ${isStopped ? "Continue" : "Cancel"}
+          ${isStopped ? "Resume" : "Cancel"}
         </button>
       </p>`
     }

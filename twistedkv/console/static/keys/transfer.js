@@ -23,7 +23,7 @@ export async function copyText(text, what) {
     await inform(
       `Copy ${what}`,
       html`<label>
-        The browser does not let this page use the clipboard. Press Ctrl+C or ⌘C to copy this text:
+        The browser has blocked clipboard access. Press Ctrl+C or ⌘C to copy this text:
         <textarea class="copied" readonly rows="4" value=${text} onFocus=${select}></textarea>
       </label>`,
     );
@@ -38,10 +38,10 @@ export function download({ key, value = "" }) {
 
 /** Replace a value with the bytes of a file, if the user confirms it. @param {etcd.KeyValue} pair @param {File} file */
 export async function upload({ key, value: old = "", mod_revision: revision }, file) {
-  const tooLarge = `${file.name} is too large for a value: it has ${sizeLabel(file.size)}.`;
+  const tooLarge = `${file.name} is too large for a value (${sizeLabel(file.size)}).`;
   /** @param {string} reason */
   const refuse = (reason) => inform("Not uploaded", html`<p>${reason}</p>`);
-  if (file.size > MAX_FILE_BYTES) return refuse(`${tooLarge} The console takes up to ${sizeLabel(MAX_FILE_BYTES)}.`);
+  if (file.size > MAX_FILE_BYTES) return refuse(`${tooLarge} The console accepts up to ${sizeLabel(MAX_FILE_BYTES)}.`);
   let value = "";
   try {
     value = fromBytes(new Uint8Array(await file.arrayBuffer()));
@@ -72,7 +72,8 @@ export async function upload({ key, value: old = "", mod_revision: revision }, f
         if (!isRefused && !TOO_LARGE.test(messageOf(failure))) throw failure;
         throw new Error(`${tooLarge} The server's option --max-request-bytes sets the limit; its default is 1.5 MiB.`);
       });
-      if (!isSaved) throw new Error("Not saved: somebody else has changed the key. Cancel, and look at its value.");
+      if (!isSaved)
+        throw new Error("Not saved: someone else has changed the key. Cancel and review its current value.");
     },
   });
 }

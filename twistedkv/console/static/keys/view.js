@@ -45,7 +45,7 @@ function useTree() {
  * @param {false | (() => void)} create false if the user may not
  */
 function noKeys(isRestricted, create) {
-  const title = isRestricted ? "There are no keys that you may read." : "This cluster has no keys yet.";
+  const title = isRestricted ? "You do not have permission to read any keys." : "This cluster has no keys yet.";
   return emptyState(
     "key",
     html`<p><strong>${title}</strong><br />Keys appear here as soon as a program writes them.</p>
@@ -60,7 +60,7 @@ function noKeys(isRestricted, create) {
  */
 function Folder(properties) {
   const [level, error] = useAnswer(() => import("./level.js"), []);
-  if (error) return html`<p class="error" role="alert">A part of the console could not be loaded. Reload the page.</p>`;
+  if (error) return html`<p class="error" role="alert">Part of the console could not be loaded. Reload the page.</p>`;
   return level && html`<${level.LevelDetail} ...${properties} />`;
 }
 
@@ -102,8 +102,8 @@ export function View({ path: address }) {
   };
   useShortcut("/", "Search keys", () => search.current?.select());
   useShortcut("n", "Create a key", () => mayCreate && create());
-  useShortcut("↑ ↓ ← →", "Move in the tree");
-  useShortcut("Enter", "Open a key or level");
+  useShortcut("↑ ↓ ← →", "Navigate the tree");
+  useShortcut("Enter", "Open a key or folder");
   for (const [key, description] of Object.entries(KEY_SHORTCUTS)) useShortcut(key, description);
   useShortcut("Ctrl+Enter", "Save the value");
 
@@ -133,7 +133,7 @@ export function View({ path: address }) {
           html`<button class="new" title="New key" onClick=${create}>${icon("plus")}<span>New key</span></button>`
         }
       </div>
-      ${problem && html`<p class="error" role="alert">Changes are not shown at the moment: ${problem}</p>`}
+      ${problem && html`<p class="error" role="alert">Live updates are unavailable: ${problem}</p>`}
       ${prefix && html`<${SearchState} tree=${tree} isAnywhere=${isAnywhere} setAnywhere=${setAnywhere} />`}
       ${isEmpty && !prefix && !tree.root && !tree.words && noKeys(top.isRestricted, mayCreate && create)}
       <${Rows} tree=${tree} selected=${atob(selected)} />

@@ -13,9 +13,9 @@ loadStyles("overview/earlier.css");
 /** Why a search has stopped before the beginning. @type {Partial<Record<server.Searched["end"], string>>} */
 const REASONS = {
   compacted: "Older history was compacted.",
-  distance: "Older history was not read.",
-  full: "Older history was not read.",
-  time: "There was no time to read older history.",
+  distance: "Older history was not searched.",
+  full: "Older history was not searched.",
+  time: "The search timed out before reaching older history.",
 };
 
 /**
@@ -86,20 +86,20 @@ export function useEarlier(stream, latest, wanted) {
 export function Searched({ searched, error, onRetry, onFurther }) {
   if (error) {
     return html`<p class="searched" role="alert">
-      <span class="error">The search has failed, so this list may be incomplete: ${error}</span>
+      <span class="error">The search failed, so this list may be incomplete: ${error}</span>
       <button onClick=${onRetry}>Try again</button>
     </p>`;
   }
   if (!searched?.end) {
     return html`<p class="searched muted">
-      <progress aria-label="Revisions that were read" value=${searched?.done} max=${searched?.of}></progress>
-      Reading the history…${searched && ` ${numberLabel(searched.done)} of ${numberLabel(searched.of)} revisions`}
+      <progress aria-label="Revisions read" value=${searched?.done} max=${searched?.of}></progress>
+      Loading history…${searched && ` ${numberLabel(searched.done)} of ${numberLabel(searched.of)} revisions`}
     </p>`;
   }
   const { end, oldest, time } = searched;
   if (end === "complete") return null;
   return html`<p class="searched muted" role="status">
-    <span>Looked back to ${time ? `${clockLabel(time)}, ` : ""}revision ${oldest}. ${REASONS[end]}</span>
-    ${end !== "compacted" && html`<button onClick=${() => onFurther(oldest)}>Look further</button>`}
+    <span>Searched back to ${time ? `${clockLabel(time)}, ` : ""}revision ${oldest}. ${REASONS[end]}</span>
+    ${end !== "compacted" && html`<button onClick=${() => onFurther(oldest)}>Search further back</button>`}
   </p>`;
 }

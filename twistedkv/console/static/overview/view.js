@@ -47,7 +47,7 @@ async function readLargest(signal) {
 }
 
 /** The tree beside this page reports errors, so this only names the reason on request. @param {string} error */
-const unknown = (error) => html`<p class="muted" title=${error}>${error ? "This cannot be read now." : "Reading…"}</p>`;
+const unknown = (error) => html`<p class="muted" title=${error}>${error ? "Currently unavailable." : "Loading…"}</p>`;
 
 function Largest() {
   const [answer, error] = useLive(readLargest, { rest: 10 });
@@ -96,10 +96,7 @@ function Latest() {
   const { changes, note, isComplete } = useEarlier("earlier-changes", answer, CHANGES);
   if (!answer) return unknown(error);
   if (changes.length || !isComplete) return html`<ol class="latest">${changes.map(lineOf)}</ol>${note}`;
-  return emptyState(
-    "pulse",
-    html`Nothing has changed lately. Try <code class="command">tkv put greeting hello</code>.`,
-  );
+  return emptyState("pulse", html`No recent changes. Try <code class="command">tkv put greeting hello</code>.`);
 }
 
 export function Overview() {
@@ -110,14 +107,14 @@ export function Overview() {
   return html`<div class="overview">
     <div class="introduction">
       <h2>${session.name || named.slice(0, 3).join(", ") + others || session.servers[0]}</h2>
-      <p class="state ${health ? LEVELS[health.state] : ""}">${text ?? "Asking the members…"}</p>
+      <p class="state ${health ? LEVELS[health.state] : ""}">${text ?? "Loading cluster status…"}</p>
       <div class="time-travel">
         ${icon("history")}
         <div><a href=${ALL_KEYS}>Go back in time</a>
-        <p>See earlier values, and bring back deleted keys.</p></div>
+        <p>View earlier values and restore deleted keys.</p></div>
       </div>
     </div>
     <section aria-labelledby="largest"><h3 id="largest">${icon("folder")}Largest prefixes</h3><${Largest} /></section>
-    <section aria-labelledby="latest"><h3 id="latest">${icon("pulse")}Latest changes</h3><${Latest} /></section>
+    <section aria-labelledby="latest"><h3 id="latest">${icon("pulse")}Recent changes</h3><${Latest} /></section>
   </div>`;
 }

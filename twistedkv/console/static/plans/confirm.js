@@ -16,7 +16,7 @@ const CAREFUL = 100; // to delete more keys than this, the user has to type thei
 /** The button's text until there is a plan. @type {Record<Stream, string>} */
 const VERBS = {
   restore: "Revert",
-  "bring-back": "Bring back",
+  "bring-back": "Restore",
   import: "Import",
   copy: "Copy",
   "delete-level": "Delete",
@@ -167,7 +167,7 @@ function PlanDialog({ stream, parameters, title, verb, about, Fields, warn, pref
 
   const state = () => {
     if (isRunning) return job ? jobLabel(job) : "Starting…";
-    if (!isReady) return request.parameters && html`<span class="muted">${reading ?? "Reading the keys…"}</span>`;
+    if (!isReady) return request.parameters && html`<span class="muted">${reading ?? "Reading keys…"}</span>`;
     return current && html`<${Counts} plan=${current} />`;
   };
   const isDangerous = plan ? plan.deleted > 0 && plan.deleted === changesOf(plan) : stream === "delete-level";
@@ -221,8 +221,8 @@ const withCommands = (text) =>
 /** The numbers are not read aloud each time that they change. @param {{job: import("./jobs.js").Job}} properties */
 export function JobProgress({ job }) {
   return html`<span class="job-progress" aria-live="off">
-    <progress aria-label="Keys that were changed" value=${job.done} max=${job.of}></progress>
-    ${job.isOutOfReach ? "No connection; trying again…" : progressLabel(job)}
+    <progress aria-label="Keys changed" value=${job.done} max=${job.of}></progress>
+    ${job.isOutOfReach ? "Connection lost; retrying…" : progressLabel(job)}
   </span>`;
 }
 

@@ -6,7 +6,7 @@ import { notify } from "../shared/dialogs.js";
 import { madeLabel, mayHaveChanged } from "./words.js";
 
 const RETRY_MS = 1000;
-const UNKNOWN = "Look at the keys to see what was changed.";
+const UNKNOWN = "Check which keys were changed.";
 
 /**
  * A job as this page knows it. `text` replaces the usual message when the job is done.
@@ -88,7 +88,7 @@ export async function apply({ plan }, report) {
   });
   if (made) return made;
   resumeJobs();
-  throw new Error(`The connection was lost, so the change may or may not have begun. ${UNKNOWN}`);
+  throw new Error(`The connection was lost, so the change may or may not have started. ${UNKNOWN}`);
 }
 
 /** Show the jobs that were started before a reload, or in another tab, and are still running. */

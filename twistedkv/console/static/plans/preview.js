@@ -16,7 +16,7 @@ const ACTIONS = {
 const LEASES = {
   "": "",
   keeps: "keeps its lease",
-  gets: "gets its lease back",
+  gets: "is reattached to its lease",
   had: "has a live lease",
   loses: "will never expire",
 };
@@ -62,7 +62,7 @@ export function Warnings({ plan: { warnings, warningCount } }) {
 export function LeftOut({ omitted, leases, onChange }) {
   const choices = CHOICES.filter(([reason, name]) => name in leases || omitted.some((each) => each.reason === reason));
   if (!omitted.length && !choices.length) return null;
-  return html`<div class="left-out" role="group" aria-label="Left out">
+  return html`<div class="left-out" role="group" aria-label="Skipped">
     <div>${omitted.map((each) => html`<${Omitted} key=${each.reason} omitted=${each} />`)}</div>
     ${choices.map(
       ([, name, text]) => html`<label key=${name}><input type="checkbox" checked=${Boolean(leases[name])}
@@ -75,7 +75,7 @@ export function LeftOut({ omitted, leases, onChange }) {
 function Omitted({ omitted }) {
   const more = omitted.count - omitted.names.length;
   return html`<details open=${omitted.count <= 3}>
-    <summary>Leaves out ${omittedLabel(omitted)}</summary>
+    <summary>Skips ${omittedLabel(omitted)}</summary>
     <ul>
       ${omitted.names.map((name) => html`<li><code>${keyLabel(name)}</code></li>`)}
       ${more > 0 && html`<li>and ${numberLabel(more)} more</li>`}
@@ -90,8 +90,9 @@ export function Changes({ plan, hidesValues }) {
   const hidden = changesOf(plan) - changes.length;
   const remarks = [
     hidden > 0 &&
-      `The list has the first ${countLabel(changes.length, "change")}; ${numberLabel(hidden)} more are not shown.`,
-    transactions > 1 && `This takes ${numberLabel(transactions)} transactions, so others can see a part of the change.`,
+      `The list shows the first ${countLabel(changes.length, "change")}; ${numberLabel(hidden)} more are not shown.`,
+    transactions > 1 &&
+      `This takes ${numberLabel(transactions)} transactions, so other clients may see a partial change.`,
   ].filter(Boolean);
   return html`
     ${remarks.length > 0 && html`<p class="muted remarks">${remarks.join(" ")}</p>`}

@@ -46,7 +46,7 @@ async function previewLastUndo() {
     if (document.querySelector("dialog[open]")) return; // the key was pressed twice
     const last = all.find((made) => made.state === "running" || (isReversible(made) && !isUndo(made)));
     if (!last) notify("There is no change to undo.");
-    else if (last.state === "running") notify("A change is still running. Stop it, or wait for its end.");
+    else if (last.state === "running") notify("A change is still running. Stop it, or wait for it to finish.");
     else await previewReversal(last);
   } catch (failure) {
     notify(sentence(messageOf(failure)));
@@ -79,7 +79,7 @@ async function planReversal(made, report, signal) {
 
 /** The messages about jobs. */
 export function JobNotices() {
-  useShortcut("u", "Preview the undo of your last change", previewLastUndo);
+  useShortcut("u", "Preview undoing your last change", previewLastUndo);
   useEffect(() => {
     resumeJobs();
   }, []);
@@ -93,7 +93,7 @@ function JobNotice({ job }) {
   /** @param {MouseEvent} event */
   const take = async (event) => {
     if (reading || event.detail > 1) return; // the second click of a double click on Undo would hit Redo
-    setReading("Reading the keys…");
+    setReading("Reading keys…");
     try {
       await reverse(job, setReading, request.signal);
     } catch (failure) {
@@ -120,7 +120,7 @@ function JobNotice({ job }) {
       html`<button aria-describedby=${id} aria-disabled=${Boolean(reading)} onClick=${take}>
         ${icon("undo")}${reversalOf(job)}</button>`
     }
-    ${!isRunning && html`<button class="quiet" aria-label="Dismiss the message" onClick=${close}>×</button>`}
+    ${!isRunning && html`<button class="quiet" aria-label="Dismiss message" onClick=${close}>×</button>`}
   </p>`;
 }
 
@@ -128,7 +128,7 @@ function JobNotice({ job }) {
 function Remarks({ made: { problem, omitted } }) {
   return html`
     ${problem && html`<small> ${sentence(problem)}</small>`}
-    ${omitted.map((each) => html`<small> Left out ${omittedLabel(each)}.</small>`)}`;
+    ${omitted.map((each) => html`<small> Skipped ${omittedLabel(each)}.</small>`)}`;
 }
 
 /** List the changes of this session, and preview the undo of the one that the user chooses. */

@@ -6,11 +6,11 @@ import { countLabel, durationLabel, numberLabel } from "../shared/labels.js";
 export const KINDS = {
   revert: { verb: "Revert", running: "Reverting", done: "Reverted", noun: "revert" },
   copy: { verb: "Copy", running: "Copying", done: "Copied", noun: "copy" },
-  rename: { verb: "Rename", running: "Renaming", done: "Renamed", noun: "renaming" },
+  rename: { verb: "Rename", running: "Renaming", done: "Renamed", noun: "rename" },
   delete: { verb: "Delete", running: "Deleting", done: "Deleted", noun: "deletion" },
   import: { verb: "Import", running: "Importing", done: "Imported", noun: "import" },
   save: { verb: "Save", running: "Saving", done: "Saved", noun: "edit" },
-  "bring-back": { verb: "Bring back", running: "Bringing back", done: "Brought back", noun: "recovery" },
+  "bring-back": { verb: "Restore", running: "Restoring", done: "Restored", noun: "restore" },
 };
 const UNDO = { verb: "Undo", running: "Undoing", done: "Undid" };
 const REDO = { verb: "Redo", running: "Redoing", done: "Redid" };
@@ -18,10 +18,10 @@ const REDO = { verb: "Redo", running: "Redoing", done: "Redid" };
 /** Why keys are left out; each text follows their number. @type {Record<server.Reason, string>} */
 export const REASONS = {
   "live-lease": "with a live lease, which a running program may hold",
-  "had-lease": "whose lease has ended or belongs to another key",
+  "had-lease": "whose lease has expired or belongs to another key",
   exists: "whose name is already taken",
-  "changed-since": "that somebody has changed since",
-  forbidden: "that your user may not change",
+  "changed-since": "that someone has changed since",
+  forbidden: "that you do not have permission to change",
   "too-large": "whose value is larger than the cluster allows",
 };
 

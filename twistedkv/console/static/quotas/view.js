@@ -30,14 +30,14 @@ const TITLES = {
 
 const UNSUPPORTED = html`<p>This cluster has no quotas for prefixes and users, because its members run etcd or an
   earlier release of twistedkv. <a href="#/cluster">Cluster</a> shows the quota of the whole database.</p>`;
-const NO_PREFIXES = html`<p class="empty">No prefix has a quota. This command limits one; with <code>--warn</code>, it
+const NO_PREFIXES = html`<p class="empty">No prefix has a quota. This command sets one; with <code>--warn</code>, it
     only counts what exceeds the limit:</p>
   <pre class="value settings" tabindex="0">tkv quota set tenants/a/ --bytes 100MB --keys 10000</pre>`;
-const NO_OWN_PREFIXES = html`<p class="empty">No prefix that you may read has a quota.</p>`;
-const NO_USER_LIMITS = html`<p class="empty">No user has limits. This command sets some:</p>
+const NO_OWN_PREFIXES = html`<p class="empty">None of the prefixes you can read has a quota.</p>`;
+const NO_USER_LIMITS = html`<p class="empty">No user has limits. To set limits, run:</p>
   <pre class="value settings" tabindex="0">tkv quota set --user shop --writes 500 --watches 1000</pre>`;
 const NO_OWN_LIMITS = html`<p class="empty">Your user has no limits.</p>`;
-const ONLY_WARNS = html`<span class="badge" title="What exceeds a limit is counted and logged">only warns</span>`;
+const ONLY_WARNS = html`<span class="badge" title="Violations are counted and logged">warn only</span>`;
 const NO_AUTHENTICATION = html`<p class="empty">Users are counted and limited only while${" "}
   <a href="#/users">authentication</a> is enabled.</p>`;
 
@@ -87,7 +87,7 @@ function badgesOf(subject) {
   return html`${urgency > 0 && html`<span class="badge ${LOOKS[urgency]}">${STATES[urgency]}</span>`}
     ${onlyWarns && ONLY_WARNS}
     ${isExempt && html`<span class="badge">exempt as root</span>`}
-    ${refused > 0 && html`<span class="muted">${countLabel(refused, "request")} refused</span>`}
+    ${refused > 0 && html`<span class="muted">${countLabel(refused, "request")} rejected</span>`}
     ${warned > 0 && html`<span class="muted">${countLabel(warned, "warning")}</span>`}`;
 }
 
@@ -114,7 +114,7 @@ function Subjects({ subjects, filter, noun }) {
     .filter((each) => labelOf(each).toLowerCase().includes(text))
     .sort((a, b) => highestUrgencyOf(b) - highestUrgencyOf(a));
   const [shown, pages] = usePages(found, ROWS_SHOWN, noun);
-  if (subjects.length && !found.length) return html`<p class="empty">Nothing matches.</p>`;
+  if (subjects.length && !found.length) return html`<p class="empty">No matches.</p>`;
   return html`<ul>${shown.map(rowOf)}</ul>${pages}`;
 }
 
@@ -180,8 +180,8 @@ export function View() {
     ${
       count > 0 &&
       html`<p class="muted">Sizes count current keys and values, without their history. Rates and watches are limited at
-        each member, and the page shows ${list.isOneMember ? "only this member" : "the busiest one"}. Refusals and
-        warnings are counted since each member has started.</p>`
+        each member, and the page shows ${list.isOneMember ? "only this member" : "the busiest one"}. Rejections and
+        warnings are counted since each member started.</p>`
     }
   </div>`;
 }

@@ -7,7 +7,7 @@ import { session } from "./session.js";
 
 /** For the methods that have no form. @type {Partial<Record<server.LoginMethod, string>>} */
 const EXPLANATIONS = {
-  token: "Open the address that the command printed. If the command has ended, run it again.",
+  token: "Open the address that the command printed. If the command has exited, run it again.",
   certificate: `Authentication is disabled, so you need a client certificate in your browser. Alternatively,
     enable authentication and sign in with a user and password. You can also run "tkv ui" on your own machine.`,
 };

@@ -19,7 +19,7 @@ export const Code = {
   UNAUTHENTICATED: 16,
 };
 
-export const NO_RESPONSE = "The server of this page does not respond. If you have stopped the console, start it again.";
+export const NO_RESPONSE = "The console server is not responding. If you have stopped the console, start it again.";
 
 /** @param {unknown} error */
 export const messageOf = (error) => (error instanceof Error ? error.message : String(error));

@@ -26,13 +26,14 @@ const ROWS_SHOWN = 20;
 const CHANGES = 20;
 const COLUMNS = ["Address", "State", "Tags and details", "Since", "Maintenance"];
 const BADGES = { came: "good", changed: "", went: "danger" };
+const CHANGE_LABELS = { came: "registered", changed: "changed", went: "deregistered" };
 const STATES = { failing: "danger", maintenance: "warning", leaving: "", passing: "good" }; // the most urgent first
 
 const NO_SERVICES = html`<p>No service is registered. This command keeps an instance of <code>web</code> registered for
     as long as it runs:</p>
   <pre class="value settings" tabindex="0">tkv service register web 10.0.0.5:8080</pre>
   <p>Others find it with <code class="command">tkv service list</code>, by DNS, or in a template.</p>`;
-const REFUSED = html`Your user may not read the keys below <code>services/</code>. Ask for a role that may.`;
+const REFUSED = html`You do not have permission to read <code>services/</code>. Ask for a role with access.`;
 
 /** A password that was put below services/ may look like the name of a host. @param {server.Instance} instance */
 function addressLink({ name, address }) {
@@ -64,7 +65,7 @@ function detailsOf(instance) {
   const { output, isRegistered } = instance;
   return html`<tr class="details"><td colspan="5">
     ${labelsOf(instance)}
-    ${!isRegistered && html`<p>This instance is not registered; only its maintenance is left.</p>`}
+    ${!isRegistered && html`<p>This instance is not registered; only its maintenance flag remains.</p>`}
     ${output && html`<pre class="value" tabindex="0">${output}</pre>`}
   </td></tr>`;
 }
@@ -73,16 +74,16 @@ function detailsOf(instance) {
 function changeMaintenance({ service, address, state }, isLast) {
   if (state === "maintenance") {
     return confirm({
-      title: `End the maintenance of ${service} ${address}?`,
-      content: html`<p>The instance gets requests again if it is registered and its checks pass.</p>`,
+      title: `End maintenance for ${service} ${address}?`,
+      content: html`<p>The instance receives requests again if it is registered and its checks pass.</p>`,
       action: "Enable",
       act: () => ask("enable-instance", { service, address }),
     });
   }
   return confirm({
-    title: `Take ${service} ${address} out for maintenance?`,
-    content: html`<p>The instance gets no requests until it is enabled, even if it restarts. Its program and its checks
-        go on.</p>
+    title: `Put ${service} ${address} into maintenance?`,
+    content: html`<p>The instance receives no requests until it is enabled, even if it restarts. Its program and checks
+        keep running.</p>
       ${isLast && html`<p class="error">This is the last passing instance, so ${service} will be down.</p>`}
       <label>Reason<input name="reason" placeholder="optional" autofocus /></label>`,
     action: "Disable",
@@ -160,7 +161,7 @@ function Malformed({ keys }) {
   const [shown, pages] = usePages(keys, ROWS_SHOWN, "malformed keys");
   return html`<section class="card malformed" aria-labelledby="malformed">
     <h2 id="malformed">${icon("warning")}${countLabel(keys.length, "malformed key")}</h2>
-    <p class="muted">Programs that look for services skip these. Correct or delete them.</p>
+    <p class="muted">Service discovery ignores these keys. Correct or delete them.</p>
     <ul>${shown.map(
       ({ name, reason }) => html`<li key=${name}>
         <a class="address" href=${addressOf(name)}>${keyLabel(name)}</a>: <${Secret} name=${name}>${reason}<//>
@@ -180,14 +181,14 @@ async function readChanges(signal, before) {
  * `among`: the number of changes before the user's filter
  */
 function Lately({ changes, among, isComplete, note }) {
-  const none = `No instance has come or gone${isComplete ? "" : " in the part of the history that was read"}.`;
-  const noMatch = `Nothing matches among the last ${countLabel(among, "change")}.`;
+  const none = `No registration changes${isComplete ? "" : " in the history searched"}.`;
+  const noMatch = `No matches in the last ${countLabel(among, "change")}.`;
   return html`<section class="card lately" aria-labelledby="lately">
-    <h2 id="lately">${icon("history")}Came and went</h2>
+    <h2 id="lately">${icon("history")}Recent activity</h2>
     ${!changes.length && html`<p class="empty">${among ? noMatch : none}</p>`}
     <ol>${changes.map(
       (each) => html`<li key="${each.revision} ${each.name}">
-        <span class="badge ${BADGES[each.change]}">${each.change}</span>${" "}
+        <span class="badge ${BADGES[each.change]}">${CHANGE_LABELS[each.change]}</span>${" "}
         <span><strong>${each.service}</strong> ${addressLink(each)}</span> ${when(each)}
       </li>`,
     )}</ol>
@@ -231,11 +232,11 @@ export function View() {
         <span class="muted">${countLabel(names.length, "service")}, ${countLabel(found.length, "instance")}</span>
       </div>`
     }
-    ${answer?.more && html`<p>There are more than this page reads. <code>tkv service list</code> shows all.</p>`}
+    ${answer?.more && html`<p>This list is incomplete. <code>tkv service list</code> shows all instances.</p>`}
     <div class="columns">
       <div>
         ${answer && !hasAny && emptyState("services", NO_SERVICES)}
-        ${hasAny && !found.length && html`<p class="empty">Nothing matches.</p>`}
+        ${hasAny && !found.length && html`<p class="empty">No matches.</p>`}
         ${shown.map(
           (name) =>
             html`<${Service} key=${name} name=${name} instances=${found.filter((each) => each.service === name)}

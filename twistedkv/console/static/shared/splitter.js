@@ -53,7 +53,7 @@ export function Splitter({ controls }) {
   /** @param {PointerEvent} event */
   const drag = (event) => element.current?.hasPointerCapture(event.pointerId) && resize(event.clientX);
   return html`<div ref=${element} class="splitter" role="separator" tabindex="0" aria-orientation="vertical"
-    aria-label="Width of the tree" aria-controls=${controls} aria-valuemin=${MIN_PX} aria-valuemax=${max}
+    aria-label="Tree width" aria-controls=${controls} aria-valuemin=${MIN_PX} aria-valuemax=${max}
     aria-valuenow=${width} aria-valuetext="${width} pixels" title="Drag to resize, double-click to reset"
     onKeyDown=${press} onPointerDown=${grab} onPointerMove=${drag} onDblClick=${() => resize(DEFAULT_PX)}></div>`;
 }

@@ -45,14 +45,14 @@ export function User({ name, roles, you, isEnabled, version, canChange, change }
   return html`<li class="entry" tabindex="-1">
     <h3>${name}${name === you && html` <span class="muted">(you)</span>`}</h3>
     ${error && html`<p class="error">${error}</p>`}
-    ${answer && !own.length && html`<p class="muted">No roles, so this user may not read or write any key.</p>`}
+    ${answer && !own.length && html`<p class="muted">No roles, so this user cannot read or write any keys.</p>`}
     <ul class="granted" aria-label="Roles of ${name}">
       ${own.map(
         (role) => html`<${Granted} key=${role} label="Revoke the role ${role} from ${name}"
           onRevoke=${canChange && !(isNeeded && role === ROOT) && (() => change(revokeRole(name, role)))}>${role}<//>`,
       )}
     </ul>
-    ${canChange && isNeeded && html`<p class="muted">Cannot be deleted while authentication is on.</p>`}
+    ${canChange && isNeeded && html`<p class="muted">Cannot be deleted while authentication is enabled.</p>`}
     ${
       canChange &&
       html`<div class="toolbar">
@@ -72,7 +72,7 @@ export function Role({ name, isEnabled, version, canChange, change }) {
   return html`<li class="entry" tabindex="-1">
     <h3>${name}</h3>
     ${error && html`<p class="error">${error}</p>`}
-    ${isRoot && html`<p>May do everything, including changes of users and of the cluster.</p>`}
+    ${isRoot && html`<p>Has full access, including user and cluster management.</p>`}
     ${answer && !isRoot && !permissions.length && html`<p class="muted">No permissions.</p>`}
     ${
       !isRoot &&

@@ -11,13 +11,13 @@ export const ROOT = "root"; // the user and the role that may do everything
 function PasswordFields() {
   return html`
     <label>Password<input name="password" type="password" autocomplete="new-password" required /></label>
-    <label>Repeat the password<input name="repeated" type="password" autocomplete="new-password" required /></label>
+    <label>Confirm password<input name="repeated" type="password" autocomplete="new-password" required /></label>
   `;
 }
 
 /** @param {Record<string, string>} fields */
 function checkPassword({ password, repeated }) {
-  if (password !== repeated) throw new Error("The two passwords differ.");
+  if (password !== repeated) throw new Error("The passwords do not match.");
 }
 
 function NewUserFields() {
@@ -68,7 +68,7 @@ export function changePassword(name, you) {
 export function deleteUser(name) {
   return confirm({
     title: `Delete the user ${name}?`,
-    content: html`<p>Programs that log in as ${name} are refused from then on. No keys are deleted.</p>`,
+    content: html`<p>Programs that log in as ${name} will be rejected. No keys are deleted.</p>`,
     action: "Delete",
     dangerous: true,
     act: () => call("auth/user/delete", { name }),
@@ -91,7 +91,7 @@ export function grantRole(user, roles) {
 export function revokeRole(name, role) {
   return confirm({
     title: `Revoke the role ${role} from ${name}?`,
-    content: html`<p>${name} keeps only what the other roles permit.</p>`,
+    content: html`<p>${name} keeps only the permissions of the remaining roles.</p>`,
     action: "Revoke",
     dangerous: true,
     act: () => call("auth/user/revoke", { name, role }),
@@ -124,12 +124,12 @@ function PermissionFields() {
   const field = (name, label) =>
     html`<label>${label}<input name=${name} required spellcheck=${false} autocomplete="off" /></label>`;
   return html`
-    <label>May<select name="kind">
+    <label>Access<select name="kind">
       <option value="READ">read</option>
       <option value="WRITE">write</option>
       <option value="READWRITE">read and write</option>
     </select></label>
-    <label>Which keys<select name="scope" value=${scope} onChange=${withValue(setScope)}>
+    <label>Scope<select name="scope" value=${scope} onChange=${withValue(setScope)}>
       ${Object.entries(SCOPES).map(([name, text]) => html`<option value=${name}>${text}</option>`)}
     </select></label>
     ${scope !== "all" && field("first", scope === "prefix" ? "Prefix" : scope === "key" ? "Key" : "First key")}
@@ -141,7 +141,7 @@ function PermissionFields() {
 /** @param {string} name */
 export function grantPermission(name) {
   return confirm({
-    title: `New permission of the role ${name}`,
+    title: `New permission for the role ${name}`,
     content: html`<${PermissionFields} />`,
     action: "Grant",
     act: ({ kind, scope, first, end }) =>
@@ -172,15 +172,15 @@ export function enableAuthentication({ users, roles }) {
     again with <code class="command">--user root</code>.
   </p>`;
   return confirm({
-    title: "Turn authentication on?",
+    title: "Enable authentication?",
     content: html`
-      <p>Then every program needs a user, and may do only what the roles of this user permit. Programs without a
-        user are refused.</p>
-      <p>There must be a user root with the role root, which may do everything. ${aboutRoot}</p>
+      <p>Every client must then authenticate, and can do only what its user's roles permit. Clients without a
+        user are rejected.</p>
+      <p>There must be a user root with the role root, which has full access. ${aboutRoot}</p>
       ${!hasRoot && html`<${PasswordFields} />`}
       ${session.user !== ROOT && nextSteps}
     `,
-    action: "Turn on",
+    action: "Enable",
     dangerous: true,
     act: async (fields) => {
       if (!hasRoot) {
@@ -197,10 +197,10 @@ export function enableAuthentication({ users, roles }) {
 
 export function disableAuthentication() {
   return confirm({
-    title: "Turn authentication off?",
-    content: html`<p>Everyone who can connect to the cluster may then read and change everything. Users and roles
+    title: "Disable authentication?",
+    content: html`<p>Anyone who can connect to the cluster can then read and change everything. Users and roles
       are kept.</p>`,
-    action: "Turn off",
+    action: "Disable",
     dangerous: true,
     act: () => call("auth/disable", {}),
   });

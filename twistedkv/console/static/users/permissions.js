@@ -9,7 +9,7 @@ const KINDS = { READ: "Read", WRITE: "Write", READWRITE: "Read and write" };
 export const SCOPES = {
   prefix: "all keys that start with",
   key: "a single key",
-  range: "all keys of a range",
+  range: "a range of keys",
   from: "all keys from a given key on",
   all: "all keys",
 };

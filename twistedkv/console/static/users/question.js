@@ -9,7 +9,7 @@ import { PermissionLabel, RangeLabel, rangeOf } from "./permissions.js";
 
 /** @param {{answer: Answered, access: server.Verdict, user: string}} properties */
 function Reason({ answer, access, user }) {
-  if (answer.isRoot) return html`<p>${user} has the role root, which may do everything.</p>`;
+  if (answer.isRoot) return html`<p>${user} has the role root, which has full access.</p>`;
   if (!answer.roles.length) return html`<p>${user} has no roles.</p>`;
   if (!access.isAllowed) return html`<p>None of the roles of ${user} permits this: ${answer.roles.join(", ")}.</p>`;
   return html`<ul>
@@ -24,7 +24,7 @@ function Answer({ answer }) {
     ${Object.entries({ read: answer.read, write: answer.write }).map(
       ([verb, access]) => html`
         <dt class=${access.isAllowed ? "allowed" : "refused"}>
-          ${access.isAllowed ? `Yes, ${user} may` : `No, ${user} may not`} ${verb} <${RangeLabel} range=${range} />.
+          ${access.isAllowed ? `Yes, ${user} can` : `No, ${user} cannot`} ${verb} <${RangeLabel} range=${range} />.
         </dt>
         <dd><${Reason} answer=${answer} access=${access} user=${user} /></dd>
       `,
@@ -43,7 +43,7 @@ export function Question({ users, isEnabled }) {
     const { user, key, isPrefix } = fieldsOf(event.currentTarget);
     if (!key && !isPrefix) {
       setAnswer(null);
-      setError("Type a key. To ask about all keys, leave the field empty and select the checkbox.");
+      setError("Enter a key. To check all keys, leave the field empty and select the checkbox.");
       return;
     }
     const range = rangeOf(isPrefix ? "prefix" : "key", key);
@@ -57,18 +57,18 @@ export function Question({ users, isEnabled }) {
     }
   };
   return html`<section class="card" aria-labelledby="question">
-    <h2 id="question">May a user read or write a key?</h2>
+    <h2 id="question">Check permissions</h2>
     <form class="question" onSubmit=${submit}>
       <label>User<input name="user" list="known-users" required spellcheck=${false} autocomplete="off"
         value=${name} onInput=${withValue(setName)} /></label>
       <datalist id="known-users">${users.map((each) => html`<option value=${each} />`)}</datalist>
       <label>Key<input name="key" spellcheck=${false} autocomplete="off" /></label>
-      <label class="check"><input type="checkbox" name="isPrefix" /> All keys that start with this text</label>
+      <label class="check"><input type="checkbox" name="isPrefix" /> All keys with this prefix</label>
       <button class="primary">Check</button>
     </form>
     ${error && html`<p class="error" role="alert">${error}</p>`}
     <div aria-live="polite">
-      ${answer && !isEnabled && html`<p>Authentication is off, so everyone may do everything now. When it is on:</p>`}
+      ${answer && !isEnabled && html`<p>Authentication is disabled, so everyone has full access. If enabled:</p>`}
       ${answer && html`<${Answer} answer=${answer} />`}
     </div>
   </section>`;

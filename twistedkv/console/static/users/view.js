@@ -24,16 +24,18 @@ const NO_ROLES = emptyState("key", "There are no roles. Create one to let its us
 function Authentication({ access, canChange, change }) {
   const { isEnabled, isComplete, user } = access;
   return html`<section class="card ${isEnabled ? "is-on" : "is-off"}" aria-labelledby="authentication">
-    <h2 id="authentication">${icon(isEnabled ? "shield" : "warning")}Authentication is ${isEnabled ? "on" : "off"}</h2>
+    <h2 id="authentication">
+      ${icon(isEnabled ? "shield" : "warning")}Authentication is ${isEnabled ? "enabled" : "disabled"}
+    </h2>
     <p>${
       isEnabled
-        ? "Every program needs a user, and may do only what the roles of this user permit."
-        : "Everyone who can connect to this cluster may read and change everything. Users and roles have no effect yet."
+        ? "Every client must authenticate, and can do only what its user's roles permit."
+        : "Anyone who can connect to this cluster can read and change everything. Users and roles have no effect yet."
     }</p>
     ${
       !isComplete &&
       user &&
-      html`<p>You are ${user}. Only users with the role root may see or change other users and
+      html`<p>You are ${user}. Only users with the role root can view or change other users and
         roles.</p>`
     }
     ${
@@ -45,8 +47,8 @@ function Authentication({ access, canChange, change }) {
     ${
       canChange &&
       (isEnabled
-        ? html`<button class="danger" onClick=${() => change(disableAuthentication())}>Turn off</button>`
-        : html`<button onClick=${() => change(enableAuthentication(access))}>Turn on</button>`)
+        ? html`<button class="danger" onClick=${() => change(disableAuthentication())}>Disable</button>`
+        : html`<button onClick=${() => change(enableAuthentication(access))}>Enable</button>`)
     }
   </section>`;
 }
@@ -125,7 +127,7 @@ export function View() {
           html`<div class="columns">
             <section class="card" aria-labelledby="users" tabindex="-1">
               <h2 id="users">${icon("user")}Users</h2>
-              ${!users.length && (filter ? html`<p class="empty">No user matches.</p>` : NO_USERS)}
+              ${!users.length && (filter ? html`<p class="empty">No matching users.</p>` : NO_USERS)}
               <ul>
                 ${users.map((name) => html`<${User} key=${name} name=${name} roles=${access.roles} ...${common} />`)}
               </ul>
@@ -133,7 +135,7 @@ export function View() {
             </section>
             <section class="card" aria-labelledby="roles" tabindex="-1">
               <h2 id="roles">${icon("key")}Roles</h2>
-              ${!roles.length && (filter ? html`<p class="empty">No role matches.</p>` : NO_ROLES)}
+              ${!roles.length && (filter ? html`<p class="empty">No matching roles.</p>` : NO_ROLES)}
               <ul>${roles.map((name) => html`<${Role} key=${name} name=${name} ...${common} />`)}</ul>
               ${rolePages}
             </section>

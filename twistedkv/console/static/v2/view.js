@@ -20,7 +20,7 @@ loadStyles("keys/style.css");
 
 const REFRESH_S = 5;
 const NO_SELECTION = html`<p>Select a key to see its value.</p>
-  <p>Programs wrote these keys with etcd's old v2 API. They are separate from all other keys, and have no history.</p>`;
+  <p>Programs wrote these keys with etcd's legacy v2 API. They are separate from other keys and have no history.</p>`;
 
 /** @param {string} name a byte string */
 const text = (name) => toText(btoa(name)) ?? name;
