@@ -25,8 +25,8 @@ groups:
         annotations:
           summary: Cluster {{ $labels.job }} has no leader and accepts no writes.
           description: >-
-            More than half of the members must run and reach each other. Start the stopped ones; `tkv doctor`
-            names them. If too many are lost for good, `tkv help backup quorum` shows how to continue.
+            More than half of the members must be running and able to reach each other. Start the stopped members; `tkv
+            doctor` lists them. If too many are permanently lost, `tkv help backup quorum` shows how to recover.
 
       - alert: KVMemberDown
         # Fires when a member has not responded for 3 minutes.
@@ -37,9 +37,9 @@ groups:
         annotations:
           summary: Member {{ $labels.instance }} of {{ $labels.job }} does not respond.
           description: >-
-            Start it again; if it stops, the end of its log says why. If it runs, check the network, and its certificate
-            with `tkv certs show URL`. If its machine is lost and no standby has taken over, replace the member
-            before another one fails: `tkv member replace --help` explains it.
+            Restart the member. If it exits, check the end of its log. If it is running, check the network, and check
+            its certificate with `tkv certs show URL`. If its machine is lost and no standby has taken over, replace the
+            member before another one fails; see `tkv member replace --help`.
 
       - alert: KVStandbyDown
         # Fires when a standby has not responded for 3 minutes.
@@ -50,8 +50,8 @@ groups:
         annotations:
           summary: Standby {{ $labels.instance }} of {{ $labels.job }} does not respond.
           description: >-
-            It cannot take over if the process that serves fails. Start it again, on any machine; if it stops, the end
-            of its log says why.
+            Failover is not possible if the active process fails. Restart the standby, on any machine. If it exits,
+            check the end of its log.
 
       - alert: KVStandbyNotReady
         # Fires when for 3 minutes, a standby has been unable to reach its database, or has been taking over.
@@ -62,8 +62,8 @@ groups:
         annotations:
           summary: Standby {{ $labels.instance }} of {{ $labels.job }} is not ready.
           description: >-
-            It runs, but may not be able to take over. Its log says why. Check that it reaches PostgreSQL's primary
-            server, and that the server accepts its role.
+            The standby is running, but may not be able to take over. See its log for the cause. Check that it can reach
+            PostgreSQL's primary server, and that the server accepts its role.
 
       - alert: KVMemberBehind
         # Fires when a member has no leader although other members have one, or it lags 5 minutes behind them.
@@ -77,9 +77,9 @@ groups:
         annotations:
           summary: Member {{ $labels.instance }} of {{ $labels.job }} is more than 5 minutes behind the others.
           description: >-
-            Reads from it may be old, and it does not help when another member fails. Check that it reaches the peer
-            port of the others, usually 2380, and that its CPU and disk are not overloaded. `tkv endpoint
-            status --cluster -w table` shows how it catches up.
+            Reads from this member may be stale, and it adds no fault tolerance. Check that it can reach the other
+            members' peer port, usually 2380, and that its CPU and disk are not overloaded. `tkv endpoint status
+            --cluster -w table` shows its progress.
 
       - alert: KVLeaderChanges
         # Fires when the leader has changed 5 times in 15 minutes.
@@ -104,8 +104,8 @@ groups:
         annotations:
           summary: Disk syncs of {{ $labels.instance }} take up to {{ $value | humanizeDuration }}.
           description: >-
-            Every write waits for the disks of most members. Find the program that shares the disk with `iotop`, or move
-            the log to a faster disk: stop the member, move the directory, and set --wal-dir.
+            Every write waits for the disks of a majority of members. Use `iotop` to find other programs that use the
+            disk, or move the log to a faster disk: stop the member, move the directory, and set --wal-dir.
 
       - alert: KVDatabaseNearQuota
         # Fires when the database uses more than 80 % of its quota.
@@ -134,14 +134,15 @@ groups:
             {{- else }}A prefix or user{{ end }} of {{ $labels.job }} uses {{ $value | humanizePercentage }} of its limit
             for {{ $labels.limit }}.
           description: >-
-            Requests beyond the limit are refused, unless the quota only warns. `tkv quota list` shows all quotas with
-            their use. Reduce the use, or raise the limit with `tkv quota set`.
+            Requests over the limit are rejected, unless the quota is warn-only. `tkv quota list` shows all quotas and
+            their usage. Reduce usage, or raise the limit with `tkv quota set`.
 
       - alert: KVDatabaseFull
         # Fires when the database has reached its quota, so the cluster accepts no writes.
         # Only twistedkv counts its alarms correctly: etcd 3.5 has no metric for them, and later versions may count one
-        # twice, so that it remains after it was disarmed. Their size shows it, too: a write is refused if the quota would
-        # be exceeded with it, and the largest one has 1.5 MiB by default. After that, refused writes do.
+        # twice, so that it remains after it was disarmed. For etcd, the rule also uses the database size, because a
+        # write of up to 1.5 MiB (by default) is rejected if it would exceed the quota. Once the size has dropped, it
+        # uses the rejected writes.
         expr: >-
           max by (job) (
             etcd_debugging_server_alarms{alarm_type="NOSPACE"} and on (job, instance) twistedkv_build_info
@@ -164,7 +165,7 @@ groups:
             --quota-backend-bytes. Then allow writes again with `tkv alarm disarm`.
 
       - alert: KVDataCorrupt
-        # Fires when the members have compared their data, and it differs.
+        # Fires when a corruption check has found that the members' data differs.
         # Only if the members compare their data, for example with --experimental-compact-hash-check-enabled.
         expr: max by (job, server_id) (etcd_debugging_server_alarms{alarm_type="CORRUPT"}) > 0
         labels:
@@ -173,8 +174,8 @@ groups:
           summary: The data of member {{ $labels.server_id }} of {{ $labels.job }} differs from that of the others.
           description: >-
             The cluster accepts no writes. `tkv endpoint hashkv --cluster` shows which member differs. Stop that
-            member, allow writes again with `tkv alarm disarm`, and replace it with an empty one, as
-            `tkv member replace --help` explains.
+            member, allow writes again with `tkv alarm disarm`, and replace it with an empty one; see `tkv member
+            replace --help`.
 
       - alert: KVProposalsFail
         # Fires when writes have been failing for 10 minutes.
@@ -207,8 +208,8 @@ groups:
         annotations:
           summary: Requests to {{ $labels.instance }} of {{ $labels.job }} take up to {{ $value | humanizeDuration }}.
           description: >-
-            If KVDiskSlow fires as well, begin there. Otherwise a client may read very many keys at once, or the CPU is
-            overloaded. `tkv top` shows which keys change most often.
+            If KVDiskSlow fires as well, start there. Otherwise a client may be reading very large ranges, or the CPU
+            may be overloaded. `tkv top` shows which keys change most often.
 
       - alert: KVMemberStalls
         # Fires when a member has stalled for more than 0.5 s, 3 times in 10 minutes.
@@ -220,9 +221,9 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} has stalled for more than 0.5 s at least 3 times in 10 minutes.'
           description: >-
-            It answered neither clients nor other members, and longer stalls cause elections. Search its log for "took
-            too long". If the line shows little CPU time, give the member a faster disk or a core of its own. Otherwise
-            report the line as a bug.
+            The member did not respond to clients or peers. Longer stalls cause leader elections. Search its log for
+            "took too long". If the line shows little CPU time, give the member a faster disk or a core of its own.
+            Otherwise report the line as a bug.
 
       - alert: KVFileDescriptors
         # Fires when a member uses more than 80 % of its file descriptors.
@@ -233,8 +234,8 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its file descriptors.'
           description: >-
-            Soon it will accept no more connections. Find the clients that open too many with `ss -tn sport = :2379`, or
-            raise the limit: LimitNOFILE in the systemd unit, or `ulimit -n` before the start.
+            The member will soon be unable to accept connections. Find the clients that open too many with `ss -tn sport
+            = :2379`, or raise the limit: LimitNOFILE in the systemd unit, or `ulimit -n` before you start it.
 
       - alert: KVCertificateExpires
         # Fires when a certificate expires within 14 days.
@@ -248,10 +249,11 @@ groups:
           summary: >-
             A certificate of {{ $labels.instance }} expires within 14 days{{ with $labels.file }}: {{ . }}{{ end }}.
           description: >-
-            After that, connections fail. A member that has its CA's key renews its certificates itself, and its log
-            says why it could not. Give that key to a cluster that was set up by hand with `tkv certs adopt DIRECTORY`.
-            If the CA expires, `tkv certs rotate-ca` replaces it and shows who it waits for. Renew certificates from
-            your own CA in the way they were issued; the member loads changed files without a restart.
+            Connections fail once it expires. A member that has the CA's key renews its certificates automatically, and
+            logs why a renewal failed. If the certificates were created manually, enable renewal with `tkv certs adopt
+            DIRECTORY`. If the CA is expiring, rotate it with `tkv certs rotate-ca`, which shows what it is waiting for.
+            Renew certificates from your own CA in the way they were issued; the member loads changed files without a
+            restart.
 
       - alert: KVClientCertificateExpires
         # Fires when the certificate of a connected client expires within 14 days.
@@ -261,11 +263,11 @@ groups:
         annotations:
           summary: The certificate of the client {{ $labels.client }} expires within 14 days.
           description: >-
-            After that, it cannot connect. Run `tkv certs renew` with its files, and restart it. Renew a certificate
-            from your own CA in the way it was issued.
+            The client cannot connect once it expires. Run `tkv certs renew` with its files, and restart it. Renew a
+            certificate from your own CA in the way it was issued.
 
       - alert: KVClocksDiffer
-        # Fires when the clocks of two members differ by more than a second.
+        # Fires when the clock skew between two members exceeds one second.
         expr: max by (job, instance) (abs(twistedkv_peer_clock_offset_seconds)) > 1
         for: 5m
         labels:
@@ -273,11 +275,11 @@ groups:
         annotations:
           summary: The clock of {{ $labels.instance }} differs from another member's by {{ $value | humanizeDuration }}.
           description: >-
-            Certificates and tokens may be refused, and logs cannot be compared. Run `timedatectl` on each machine, and
-            start its time synchronization, for example with `timedatectl set-ntp true`.
+            Certificates and tokens may be rejected, and log timestamps cannot be compared. Run `timedatectl` on each
+            machine, and enable time synchronization, for example with `timedatectl set-ntp true`.
 
       - alert: KVStorageFails
-        # Fires when a member's disk is full or does not answer, or its database server accepts no changes.
+        # Fires when a member's disk is full or unresponsive, or its database server rejects writes.
         expr: twistedkv_storage_accepts_changes == 0
         for: 1m
         labels:
@@ -285,9 +287,9 @@ groups:
         annotations:
           summary: The disk or database of {{ $labels.instance }} accepts no changes.
           description: >-
-            `tkv doctor` and the member's log say why. If the disk is full, free some space. If the member uses
-            PostgreSQL, check that the server runs, is the primary, and accepts the member's role. Do not restart the
-            member before that, because it could not start. It continues by itself.
+            See `tkv doctor` and the member's log for the cause. If the disk is full, free some space. If the member
+            uses PostgreSQL, check that the server is running, is the primary, and accepts the member's role. Do not
+            restart the member until this is fixed, because it would fail to start. It recovers automatically.
 
       - alert: KVSeveralPrimaries
         # Fires when several of a member's database servers have been writable for a minute.
@@ -298,11 +300,12 @@ groups:
         annotations:
           summary: Several database servers of {{ $labels.instance }} are writable.
           description: >-
-            The member goes on, but it could not start again, and no standby can take over. Its log names the servers,
-            and the one that it uses. Stop the others, or make them read-only. Do not restart the member before that.
+            This is a split brain. The member keeps running, but cannot be restarted, and no standby can take over. Its
+            log lists the servers, and the one in use. Stop the others, or make them read-only. Do not restart the
+            member until then.
 
       - alert: KVMemberStuck
-        # Fires when a member runs, but has been stuck for 30 seconds.
+        # Fires when a member is running, but has been stuck for 30 seconds.
         # A member that installs a large snapshot applies nothing either. KVMemberBehind fires if that does not end.
         expr: >-
           twistedkv_stuck_seconds > 0
@@ -313,9 +316,9 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} of {{ $labels.job }} runs, but cannot write its log or apply changes.'
           description: >-
-            Its clients get timeouts, and the cluster cannot count on it. If it was the leader, another member has taken
-            over if one could. `tkv doctor` and the member's log say what it waits for: usually a disk that is full or
-            does not answer, or its database server. Repair that; the member then catches up by itself.
+            Its clients time out, and it does not count towards the quorum. If it was the leader, another member has
+            taken over if possible. `tkv doctor` and the member's log show what it is waiting for: usually a full or
+            unresponsive disk, or its database server. Once that is fixed, the member catches up automatically.
 
       - alert: KVBackupTooOld
         # Fires when the newest automatic backup is older than two backup intervals.
@@ -328,8 +331,8 @@ groups:
         annotations:
           summary: The last automatic backup of {{ $labels.job }} is older than two intervals.
           description: >-
-            The members' logs say why backups fail, for example because --backup-dir is full or not writable. Until it
-            is repaired, run `tkv snapshot save FILE`.
+            The members' logs show why backups fail, for example because --backup-dir is full or not writable. Until
+            this is fixed, run `tkv snapshot save FILE`.
 
       - alert: KVChangesNotBackedUp
         # Fires when changes have been waiting for the backup directory or bucket for five minutes.
@@ -340,5 +343,5 @@ groups:
         annotations:
           summary: The changes of {{ $labels.instance }} have not reached the backups for five minutes.
           description: >-
-            The member's log says why, unless the directory or the bucket does not respond at all. A restore would lack
-            these changes. The member catches up by itself when --backup-dir works again.
+            The member's log shows the cause, unless the directory or the bucket does not respond at all. A restore
+            would not include these changes. The member catches up automatically when --backup-dir works again.

@@ -4,12 +4,12 @@
 image: ""
 imagePullSecrets: []
 
-# 1, 3, 5, 7 or 9. docs/helm.md says how to change it later.
+# 1, 3, 5, 7 or 9. docs/helm.md explains how to change it later.
 members: 3
 shrinkFrom: 0  # the former number, to confirm that you have removed the surplus members
 
-# The end of the Services' full names. For a release kv, the certificates are valid for kv-client, kv and the pod's
-# kv-N.kv, each also with .NAMESPACE, .NAMESPACE.svc and .NAMESPACE.svc.cluster.local.
+# The DNS suffix of the Services' full names. For a release kv, the certificates are valid for kv-client, kv and the
+# pod's kv-N.kv, each also with .NAMESPACE, .NAMESPACE.svc and .NAMESPACE.svc.cluster.local.
 clusterDomain: cluster.local
 
 # The size and class of the members' volumes. An empty class means the default.
@@ -17,21 +17,22 @@ volume:
   size: 10Gi
   storageClass: ""
 
-# With a Secret here, the chart runs one member and its standby on PostgreSQL or MySQL instead, without volumes.
+# If a Secret is set, the chart runs one member and its standby on PostgreSQL or MySQL instead, without volumes.
 postgresql:
   secret: ""
   key: uri  # its entry with the database's URL
 
 certificates:
-  # More host names or IPv4 addresses at which clients reach the members. An upgrade adds them to the certificates.
-  # Each member advertises them and the clients' Service, so `tkv … --cluster` reaches some members more than once.
+  # Additional host names or IPv4 addresses at which clients reach the members. An upgrade adds them to the
+  # certificates. Each member advertises them and the clients' Service, so `tkv … --cluster` reaches some members more
+  # than once.
   extraHosts: []
-  # A Secret with ca.crt and ca.key from `tkv certs create`. By default, the chart creates one. A pair on
-  # PostgreSQL takes it only to restore a backup that has no CA.
+  # A Secret with ca.crt and ca.key from `tkv certs create`. By default, the chart creates one. A member with a standby
+  # on PostgreSQL uses it only to restore a backup that has no CA.
   caSecret: ""
-  # With a name here, cert-manager issues and renews the certificates instead, and there are no invitations. Choose
-  # this at the installation. The issuer has to provide ca.crt. Use a CA issuer for this release alone, because
-  # whoever gets a certificate from it can connect, also as a member.
+  # If a name is set, cert-manager issues and renews the certificates instead, and there are no invitations. Choose this
+  # at install time. The issuer has to provide ca.crt. Use a CA issuer for this release alone, because anyone with a
+  # certificate from it can connect, even as a member.
   issuerRef:
     name: ""
     kind: Issuer
@@ -49,21 +50,22 @@ encryption:
   secret: ""  # an existing Secret; keep a copy outside the Kubernetes cluster
   key: keys  # its entry with the keys
 
-# Restores a backup into empty volumes, or into an empty database. The pods record each used id in the folder "restores"
-# beside their backups, or in restore.from if they write none. A pod that has data records the id as used, too.
+# Restores a backup into empty volumes, or into an empty database. The pods record each used id in the directory
+# "restores" next to their backups, or in restore.from if they write none. A pod that has data records the id as used,
+# too.
 restore:
   id: ""  # a name for this restore, such as today's date. Each name works only once.
   from: ""  # s3://BUCKET/PREFIX or a mounted directory; by default, backup.bucket or backup.claim
   at: ""  # a time such as 2026-12-17T14:00Z, in UTC if it has no zone; by default, the newest moment
   index: 0  # an entry of the log, instead of a time
   series: ""  # needed if the backups have several histories; the first pod then exits, and its log lists them
-  # Accepts that clients need new certificates, if the backup has no CA and the old one is lost. The new CA must not be
-  # older than the restored moment, because it could be one that the cluster has replaced.
+  # Confirms that clients will need new certificates, if the backup contains no CA and the old one is lost. The new CA
+  # must not be older than the restored point in time, because it could be one that the cluster has rotated out.
   newCA: false
   bumpRevision: 1000000000  # protects clients that remember revisions; 0 keeps the history of the keys
 
-# The pods' account, for example for a cloud role that replaces backup.secret. It needs no permissions in Kubernetes,
-# and Kubernetes' own token is not mounted.
+# The pods' service account, for example for a cloud role that replaces backup.secret. It needs no permissions in
+# Kubernetes, and Kubernetes' own token is not mounted.
 serviceAccount:
   create: false
   name: ""  # by default, the release's name if the chart creates it, or else the namespace's default account
@@ -77,21 +79,21 @@ monitoring:
   alerts: ""
   labels: {}  # by which your Prometheus selects both
 
-# More options for twistedkv, such as --auto-compaction-retention=1h.
+# Additional options for twistedkv, such as --auto-compaction-retention=1h.
 extraArgs: []
-# More entries for the container's env and volumeMounts, and for the pod's volumes, for example for a bucket's CA and
-# AWS_CA_BUNDLE.
+# Additional entries for the container's env and volumeMounts, and for the pod's volumes, for example for a bucket's CA
+# and AWS_CA_BUNDLE.
 extraEnv: []
 extraVolumeMounts: []
 extraVolumes: []
 
-# Lets Kubernetes evict only as many pods at a time as the cluster can do without. A single member has no budget, and
-# is unavailable while its pod is replaced.
+# Lets Kubernetes evict only as many pods at a time as the cluster can tolerate. A single member has no budget, and is
+# unavailable while its pod is replaced.
 disruptionBudget: true
 
-# Timings and thresholds of the probes. A start may take ten minutes, because a member first loads all keys.
-# A pod that has waited or restored has already passed its startup probe. If its member then needs longer than the
-# liveness probe allows, it is restarted once; raise liveness.failureThreshold to avoid that.
+# Timings and thresholds of the probes. Startup may take ten minutes, because a member first loads all keys. A pod that
+# has waited or restored has already passed its startup probe. If its member then needs longer than the liveness probe
+# allows, it is restarted once; raise liveness.failureThreshold to avoid that.
 probes:
   startup: {periodSeconds: 2, failureThreshold: 300, timeoutSeconds: 5}
   liveness: {periodSeconds: 10, failureThreshold: 6, timeoutSeconds: 5}

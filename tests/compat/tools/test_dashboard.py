@@ -9,5 +9,5 @@ class DashboardTests(DashboardCase):
         """Every panel shows data of etcd 3.5, except those with metrics that it lacks or measures only every 30 s."""
         cluster = self.cluster_of(EtcdProcess, EtcdProcess, options=["--metrics=extensive"])
         cluster.start()
-        lacking = {"Certificates", "Last backup", "Slow turns", "Fullest quotas", "Requests beyond a quota"}
-        self.check_panels(cluster, empty={*lacking, "Round trip to peers, 99 %"})
+        lacking = {"Certificates", "Last backup", "Slow turns", "Highest quota usage", "Requests over quota"}
+        self.check_panels(cluster, empty={*lacking, "Round trip to peers, p99"})
