@@ -17,17 +17,18 @@ MARK: Final = "<!-- Generated from here on by `make generate`, from twistedkv/co
 _GATES: Final = """\
 ## Feature gates
 
-| gate | default | effect |
+| Gate | Default | Effect |
 | --- | --- | --- |"""
 _ETCD: Final = """\
 ## Flags of etcd
 
-twistedkv accepts every flag of etcd 3.5, 3.6 and 3.7. The tables above describe those that work as in etcd; this table
-lists the others. If you set a flag that has no effect to a value other than its default, the member logs a warning with
-the reason. [from-etcd.md](from-etcd.md) describes how to replace etcd.
+twistedkv accepts every flag of etcd 3.5, 3.6 and 3.7, so that you can [migrate from etcd](from-etcd.md) with the same
+command line. The flags below behave differently. If you set a flag that has no effect to a value other than its
+default, the member logs a warning with the reason. A dagger (†) means that the flag is also accepted with the prefix
+`experimental-`.
 
-| flag | releases of etcd | in twistedkv |
-| --- | --- | --- |"""
+| Flags | In twistedkv |
+| --- | --- |"""
 
 
 def configuration_page() -> str:
@@ -35,7 +36,7 @@ def configuration_page() -> str:
     introduction, mark, _ = PAGE.read_text().partition(MARK)
     lines = [introduction + mark]
     for section, options in sections():
-        lines += [f"## {section}", "", "| option | value | default | meaning |", "| --- | --- | --- | --- |"]
+        lines += [f"## {section}", "", "| Option | Value | Default | Description |", "| --- | --- | --- | --- |"]
         for option in options:
             value = option.kind.metavar.replace("|", "\\|").replace("<", "&lt;")
             default = f"`{option.default}`" if option.default else option.default_note.replace("<", "&lt;") or "none"
@@ -50,8 +51,18 @@ def configuration_page() -> str:
         )
         lines.append(f"| `{name}` | `{str(gate.default).lower()}` | {meaning} |")
     lines += ["", _ETCD]
-    lines += [f"| `{flag}` | {ETCD_FLAGS[flag]} | {text} |" for flag in ETCD_FLAGS if (text := _difference(flag))]
+    lines += [f"| {', '.join(flags)} | {text} |" for text, flags in _flags_by_difference().items()]
     return "\n".join([*lines, ""])
+
+
+def _flags_by_difference() -> dict[str, list[str]]:
+    """Group etcd's flags by how they differ in twistedkv. A flag and its ``experimental-`` name share one entry."""
+    groups: dict[str, list[str]] = {}
+    for flag in ETCD_FLAGS:
+        is_alias = flag.startswith("experimental-") and flag.removeprefix("experimental-") in ETCD_FLAGS
+        if not is_alias and (text := _difference(flag)):
+            groups.setdefault(text, []).append(f"`{flag}` †" if f"experimental-{flag}" in ETCD_FLAGS else f"`{flag}`")
+    return groups
 
 
 def _difference(flag: str) -> str:

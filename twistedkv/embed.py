@@ -38,7 +38,7 @@ def member(reactor: object = None, **options: Value | None) -> MemberService:
     changes nothing else in the process. It ignores environment variables.
 
     ``help(embed.member)`` lists the options with their defaults. Where a name in that list ends in ``_s`` or ``_ms``,
-    you can leave that ending out. A number for ``election_timeout`` means milliseconds, and a number for
+    you can omit that suffix. A number for ``election_timeout`` means milliseconds, and a number for
     ``auto_compaction_retention`` means hours.
 
     Args:

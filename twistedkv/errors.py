@@ -179,9 +179,9 @@ class TooManyRequestsError(KVError):
 
 
 class QuotaExceededError(KVError):
-    """A prefix or a user already has all that its quota allows. The message names the limit.
+    """A prefix or a user has reached its quota. The message names the limit.
 
-    The request was not carried out. It can succeed after something was deleted, or the limit was raised.
+    The request was not executed. It can succeed once usage drops or the limit is raised.
     """
 
     code, text = Code.RESOURCE_EXHAUSTED, "twistedkv: quota exceeded"
@@ -194,14 +194,14 @@ class QuotaExceededError(KVError):
 
 
 class RateLimitedError(KVError):
-    """A user makes more requests in a second than its limit allows. The request was not carried out.
+    """A user has exceeded its rate limit. The request was not executed.
 
-    The Python client waits and repeats such a call, also a write. It raises this error when four fifths of its timeout
+    The Python client waits and retries such a call, even a write. It raises this error when four fifths of its timeout
     have passed.
 
     Attributes:
         reason: names the user and the limit.
-        retry_after_s: the time in which the user earns another request. It ends the message, for clients in any
+        retry_after_s: the time until the next request is allowed. The message ends with it, for clients in any
             language: "; try again in 0.25 s".
     """
 

@@ -17,8 +17,11 @@ from twistedkv.cli.options import GLOBAL_OPTIONS
 _INTRODUCTION: Final = """\
 # Commands
 
-This page has the help of every command, as `tkv COMMAND --help` prints it. [The command line](../cli.md) shows how to
-connect, and lists the exit statuses.
+This page contains the help for every command, as printed by `tkv COMMAND --help`. [The command line](../cli.md) shows
+how to connect, and lists the exit statuses.
+
+Commands, flags, exit statuses and machine-readable output, such as `-w json` and `-w fields`, are stable across
+releases. Text meant for people, such as help, tables and messages, may change, so do not parse it in scripts.
 
 ## Global options
 
@@ -75,4 +78,4 @@ def _option_table(parameters: Iterable[click.Parameter], context: click.Context)
     ]
     if records:
         rows = [(f"`{flags.replace('|', ', ')}`", from_plain(text).replace("|", "\\|")) for flags, text in records]
-        yield from table(("option", "meaning"), rows)
+        yield from table(("Option", "Description"), rows)

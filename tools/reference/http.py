@@ -15,7 +15,7 @@ Node = dict[str, Any]  # an object of the OpenAPI document
 _INTRODUCTION: Final = """\
 # HTTP API
 
-This page has the content of `/openapi.json`. [The HTTP API](../http.md) has examples.
+This page is generated from `/openapi.json`. [The HTTP API](../http.md) has examples.
 """
 _METHODS: Final = ("get", "head", "put", "post", "delete")  # OPTIONS is the same for all paths
 _CAUSE: Final = re.compile(r"`([a-z-]+)`: (.*?)(?= `[a-z-]+`: |\Z)")
@@ -48,7 +48,7 @@ def _requests(paths: Node, components: Node) -> Iterator[str]:
             text = "\n".join(_operation(item[method], components))
             requests.setdefault(text, []).append(f"{method.upper()} {path}{query}")
             titles.setdefault(text, item[method]["summary"])
-    yield from ("## Requests", "", "Each path also takes `OPTIONS`, which lists its methods.", "")
+    yield from ("## Requests", "", "Each path also accepts `OPTIONS`, which lists its methods.", "")
     for text, lines in requests.items():
         yield from (f"### {titles[text]}", "", "```text", *lines, "```", "", text)
 
@@ -77,7 +77,7 @@ def _message(message: Node) -> str:
     parts = [
         message.get("description", ""),
         f"See {' and '.join(links)}." if links else "",
-        f"Header fields: {', '.join(fields)}." if fields else "",
+        f"Headers: {', '.join(fields)}." if fields else "",
     ]
     return " ".join(filter(None, parts))
 
@@ -91,12 +91,12 @@ def _parameters(parameters: Iterable[Node]) -> Iterator[str]:
             text += f" From {schema['minimum']:,} to {schema['maximum']:,}; the default is {schema['default']:,}."
         place = f"{parameter['in']}, required" if parameter.get("required") else parameter["in"]
         rows.append((f"`{parameter['name']}`", place, text))
-    yield from ("## Parameters", "", *table(("name", "in", "meaning"), rows))
+    yield from ("## Parameters", "", *table(("Name", "In", "Description"), rows))
 
 
 def _response_fields(fields: Node) -> Iterator[str]:
     rows = [(f"`{name}`", field["description"]) for name, field in fields.items()]
-    yield from ("## Header fields of responses", "", *table(("name", "meaning"), rows))
+    yield from ("## Response headers", "", *table(("Name", "Description"), rows))
 
 
 def _bodies(schemas: Node) -> Iterator[str]:
@@ -149,7 +149,7 @@ def _errors(responses: Iterable[Node]) -> Iterator[str]:
     causes = {code: cause for response in responses for code, cause in _CAUSE.findall(response["description"])}
     rows = [(str(kind.status), f"`{kind.code}`", _capitalized(causes[kind.code])) for kind in Kind]
     yield from ("## Errors", "", f"The body is a {_link('Problem')}. Statuses 429 and 503 have `Retry-After`.", "")
-    yield from table(("status", "code", "cause"), rows)
+    yield from table(("Status", "Code", "Cause"), rows)
 
 
 def _resolved(item: Node, components: Node) -> Node:

@@ -43,7 +43,7 @@ _CONDITION: Final = re.compile(r"- alert: (\w+)\n +# Fires when (.+)\.\n")
 _INTRODUCTION: Final = """\
 # Alerts and metrics
 
-[Monitoring](../monitoring.md) shows how to set up Prometheus, and names the most useful metrics.
+[Monitoring](../monitoring.md) shows how to set up Prometheus, and lists the most useful metrics.
 
 ## Alerts
 
@@ -58,9 +58,15 @@ A metric with labels may be missing until its first event. A histogram has the s
 
 def page() -> str:
     """The table of alerts, and a table for each group of metrics."""
-    lines = [_INTRODUCTION, *table(("alert", "severity", "fires when", "what to do"), _alert_rows()), _METRICS]
+    lines = [_INTRODUCTION, *table(("Alert", "Severity", "Fires when", "What to do"), _alert_rows()), _METRICS]
     for title, note, metrics in _groups():
-        lines += [f"### {title}", "", note, "", *table(("metric", "type", "labels", "meaning"), _metric_rows(metrics))]
+        lines += [
+            f"### {title}",
+            "",
+            note,
+            "",
+            *table(("Metric", "Type", "Labels", "Description"), _metric_rows(metrics)),
+        ]
     return "\n".join(lines)
 
 
@@ -94,10 +100,10 @@ def _groups() -> Iterator[tuple[str, str, Iterable[Metric]]]:
     )
     yield (
         "The process",
-        "The metrics of the reactor show [stalls](../monitoring.md#stalls).",
+        "The reactor metrics show [stalls](../monitoring.md#stalls).",
         [*of_process, *TurnMonitor.collect(_turns())],
     )
-    yield "Other members", "The labels hold the IDs of members.", _peers()
+    yield "Other members", "The labels contain member IDs.", _peers()
     yield (
         "Backups",
         "These exist with [automatic backups](../backup.md). The interval is that of `--backup-every`.\n"
@@ -107,7 +113,7 @@ def _groups() -> Iterator[tuple[str, str, Iterable[Metric]]]:
     yield "Encryption", "These exist with an [encryption key](../encryption.md).", KeyChanger.collect(_stand_in())
     yield (
         "Certificates",
-        "These exist with TLS. The metric of renewal is missing if the certificates are not from twistedkv.",
+        "These exist with TLS. The renewal metric is missing if the certificates are not from twistedkv.",
         _certificates(),
     )
     yield (

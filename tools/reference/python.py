@@ -28,9 +28,13 @@ _INTRODUCTION: Final = """\
 [The Python client](../client.md), [Testing](../testing.md) and [Embedding](../embedding.md) introduce this API with
 examples. Import the names on this page from `twistedkv.client`, unless a heading says otherwise.
 
-A class is shown with arguments if you create it yourself; methods return the others. An argument whose name ends in
-`_s` is a number of seconds or a `timedelta`. A `FileName` is a string or a path. You await a method that is `async` or
-returns an `AwaitableDeferred`.
+The names on this page are the public API, and stay backward compatible. So do `twistedkv.__version__`, the exceptions
+in `twistedkv.errors`, the constants and messages that `Client.call` accepts, the pytest fixtures, and the
+[storage plugin interface](../plugins.md). Everything else is internal, and may change in any release.
+
+Classes that you instantiate yourself are shown with their arguments; the others are returned by methods. An argument
+whose name ends in `_s` is a number of seconds or a `timedelta`. A `FileName` is a string or a path. Await any method
+that is `async` or returns an `AwaitableDeferred`.
 """
 _TOPICS: Final = {
     "The client": "Client",

@@ -18,7 +18,7 @@ from twistedkv.protocols.http import ERROR_TEXT, Answer, error_text
 from twistedkv.protocols.rpc import Call, MethodTable, ServerMethod
 from twistedkv.state.cluster.versions import SERVER_VERSION
 
-_STANDBY_METRIC = b"# HELP twistedkv_standby What this standby is doing.\n# TYPE twistedkv_standby gauge\n"
+_STANDBY_METRIC = b"# HELP twistedkv_standby State of this standby.\n# TYPE twistedkv_standby gauge\n"
 
 
 def refused_methods(error: KVError | None = None) -> MethodTable:

@@ -188,7 +188,7 @@ class MemberService(OrderedMultiService):
         self._starting = Deferred.fromCoroutine(self._try_to_start())
 
     def stopService(self) -> Deferred[None]:
-        """Stop the member, or its start; fires when everything is closed."""
+        """Stop the member, even while it is starting; fires when everything is closed."""
         Service.stopService(self)
         for call in (self._scheduled_close, self._announcement):
             if call is not None and call.active():

@@ -35,7 +35,10 @@ log_in_storage_option: Final = click.option(
     "--log-in-storage", is_flag=True, help="Create the write-ahead log in the database of --storage, too."
 )
 ignored_timeout_option: Final = click.option(
-    "--timeout", metavar="DURATION", expose_value=False, help="Ignored; files in use are refused immediately."
+    "--timeout",
+    metavar="DURATION",
+    expose_value=False,
+    help="Ignored; the command fails immediately if a file is in use.",
 )
 ignored_arguments: Final = click.argument("arguments", nargs=-1, metavar="", expose_value=False)
 """For a command that accepts any arguments and ignores them, as some of etcdctl's do."""

@@ -37,13 +37,13 @@ COMMANDS: Final = {
     "lease": LazyCommand("kv.lease:lease", "Create, renew and revoke leases.", _KEYS),
     "compaction": LazyCommand("kv.keys:compaction", "Delete old revisions.", _KEYS),
     "curl": LazyCommand("curl.command:curl", "Run curl with the server and certificates of tkv.", _KEYS),
-    "ui": LazyCommand("admin.ui:ui", "Show and change the cluster in a browser.", _BROWSE),
+    "ui": LazyCommand("admin.ui:ui", "Open the web console in a browser.", _BROWSE),
     "ls": LazyCommand("keyspace.listing:ls", "List one level of keys, with counts and sizes.", _BROWSE),
     "tree": LazyCommand("keyspace.listing:tree", "Show keys as a tree, with counts and sizes.", _BROWSE),
     "edit": LazyCommand("keyspace.edit:edit", "Edit a value in your editor.", _BROWSE),
     "history": LazyCommand("keyspace.history:history", "Show the revisions of a key.", _BROWSE),
     "diff": LazyCommand("keyspace.diff:diff", "Compare prefixes, times, revisions or clusters.", _BROWSE),
-    "revert": LazyCommand("keyspace.revert:revert", "Restore the values of a past time or revision.", _BROWSE),
+    "revert": LazyCommand("keyspace.revert:revert", "Revert keys to an earlier time or revision.", _BROWSE),
     "export": LazyCommand("keyspace.transfer:export", "Export keys to a JSON or YAML file.", _BROWSE),
     "import": LazyCommand(
         "keyspace.transfer:import_", "Import keys from a JSON, YAML, TOML, INI or .env file.", _BROWSE
@@ -74,9 +74,11 @@ COMMANDS: Final = {
         "admin.coordination:lock", "Acquire a lock, optionally while running a command.", _COORDINATION
     ),
     "elect": LazyCommand("admin.coordination:elect", "Campaign in an election, or observe it.", _COORDINATION),
-    "service": LazyCommand("services.commands:service", "Register services, and find them by DNS or HTTP.", _SERVICES),
+    "service": LazyCommand(
+        "services.commands:service", "Register services, and discover them over DNS or HTTP.", _SERVICES
+    ),
     "render": LazyCommand(
-        "services.render:render_command", "Write a file from a template, and keep it current.", _SERVICES
+        "services.render:render_command", "Render a template to a file, and keep it up to date.", _SERVICES
     ),
     "run": LazyCommand("services.run:run", "Run a program with keys as its environment variables.", _SERVICES),
     "snapshot": LazyCommand("admin.snapshot:snapshot", "Save, list, inspect and restore snapshots.", _BACKUP),
@@ -86,11 +88,11 @@ COMMANDS: Final = {
     "storage": LazyCommand(
         "admin.storage:storage", "Copy and check databases, and import the data of etcd or kine.", _BACKUP
     ),
-    "v2": LazyCommand("v2.commands:v2", "Copy keys of the old v2 API to v3 keys and back.", _BACKUP),
+    "v2": LazyCommand("v2.commands:v2", "Copy keys between the legacy v2 API and v3.", _BACKUP),
     "migrate": LazyCommand("admin.snapshot:migrate", "Does nothing; kept for scripts written for etcdutl.", _BACKUP),
     "login": LazyCommand("connections.login:login", "Save a connection and make it the default.", _SETUP),
     "profile": LazyCommand("connections.login:profile", "List, select and remove saved connections.", _SETUP),
-    "certs": LazyCommand("admin.certs:certs", "List, renew and revoke certificates, or create them by hand.", _SETUP),
+    "certs": LazyCommand("admin.certs:certs", "List, renew and revoke certificates, or create them manually.", _SETUP),
     "cluster": LazyCommand("local:cluster", "Run a three-member test cluster on this machine.", _SETUP),
     "completion": LazyCommand("completion:completion", "Print a shell completion script.", _SETUP),
     "help": LazyCommand("local:show_help", "Show the help of a command, or a page of the manual.", _SETUP),

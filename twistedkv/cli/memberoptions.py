@@ -36,7 +36,8 @@ def member_options(*flags: str) -> Decorator:
             metavar="PATH",
             default="",
             shell_complete=complete_file,
-            help="The member's configuration file. It and the member's variables supply options that are not given.",
+            help="The member's configuration file. Unset options are read from it and from the member's environment "
+            "variables.",
         )
         @wraps(command)
         def with_settings(*arguments: Any, config_file: str, **options: Any) -> None:

@@ -131,7 +131,7 @@ GLOBAL_OPTIONS: Final = (
     GlobalOption("--endpoints", type=CommaSeparated(), help="Server addresses, separated by commas."),
     _flag(
         "--auto-sync",
-        "Learn the other members from the member list, and fail over to them.  [default: unless --endpoints is set]",
+        "Discover the other members, and fail over to them.  [default: unless --endpoints is set]",
         can_be_off=True,
     ),
     _file("--cacert", "CA certificate for verifying servers."),

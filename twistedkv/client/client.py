@@ -54,7 +54,7 @@ class Pairs(list[KeyValue]):
 
     Attributes:
         revision: the cluster's revision when the keys were read. A watch from ``revision + 1`` misses no later change.
-        more: whether ``limit`` has left out keys.
+        more: whether ``limit`` has truncated the result.
     """
 
     def __init__(self, response: RangeResponse) -> None:
@@ -73,31 +73,31 @@ class Client:
     Keys and values are bytes; strings are encoded as UTF-8. Durations are seconds or a ``timedelta``; a TTL is rounded
     up to whole seconds. In a program without an event loop, use :class:`BlockingClient`.
 
-    Every ``async`` method starts its request at once, even if nothing awaits the result, so concurrent writes can be
-    applied in any order. The method returns an :class:`AwaitableDeferred`, and fails with a :class:`KVError`. If a
-    server fails, a read is repeated on the next server. A write is not repeated if it may have been applied already.
+    Every ``async`` method starts its request immediately, even if nothing awaits the result, so concurrent writes can
+    be applied in any order. The method returns an :class:`AwaitableDeferred`, and fails with a :class:`KVError`. If a
+    server fails, a read is retried on the next server. A write is not retried if it may have been applied already.
 
-    If a call times out and the server has sent nothing else for 1.5 seconds, the client gives up that connection, and
-    its watches and leases resume on a new one. The client opens connections in each event loop that uses it, and closes
+    If a call times out and the server has sent nothing else for 1.5 seconds, the client drops that connection, and its
+    watches and leases resume on a new one. The client opens connections in each event loop that uses it, and closes
     them when ``asyncio.run`` returns.
 
-    Without ``endpoints``, the client finds its servers and credentials as ``tkv`` does. It reads the variables
-    ``TWISTEDKVCTL_ENDPOINTS``, ``_CACERT``, ``_CERT``, ``_KEY``, ``_USER``, ``_PASSWORD``, ``_AUTH_JWT_TOKEN``,
-    ``_INSECURE_TRANSPORT``, ``_INSECURE_SKIP_TLS_VERIFY``, ``_AUTO_SYNC`` and ``_PROFILE``, or the same with
-    ``ETCDCTL``. Arguments override them. It uses the profile that ``_PROFILE`` names, or else the one that ``tkv
-    login`` has selected, unless servers or certificates are specified. The default server is ``127.0.0.1:2379``. The
-    client never prompts for a password, and does not support ``_DISCOVERY_SRV``.
+    Without ``endpoints``, the client finds its servers and credentials as ``tkv`` does. It reads the environment
+    variables ``TWISTEDKVCTL_ENDPOINTS``, ``_CACERT``, ``_CERT``, ``_KEY``, ``_USER``, ``_PASSWORD``,
+    ``_AUTH_JWT_TOKEN``, ``_INSECURE_TRANSPORT``, ``_INSECURE_SKIP_TLS_VERIFY``, ``_AUTO_SYNC`` and ``_PROFILE``, or the
+    same with ``ETCDCTL``. Arguments override them. It uses the profile that ``_PROFILE`` names, or else the one that
+    ``tkv login`` has selected, unless servers or certificates are specified. The default server is ``127.0.0.1:2379``.
+    The client never prompts for a password, and does not support ``_DISCOVERY_SRV``.
 
     Args:
-        endpoints: URLs of the cluster's servers, also as a list or with commas. The next one is used when one fails.
-            With URLs, the client reads neither variables nor profiles.
-        ca_file: the certificates of the authorities to trust, instead of the system's.
+        endpoints: URLs of the cluster's servers, also as a list or comma-separated. The next one is used when one
+            fails. With URLs, the client reads neither environment variables nor profiles.
+        ca_file: the CA certificates to trust, instead of the system's.
         cert_file, key_file: the client's certificate and private key. If they are from ``tkv login``, the client renews
             them while it runs, provided that it may write to their directory. A file that is a mount point is
             overwritten in place.
         user, password: the credentials for a cluster with authentication. The client logs in again when its token
             expires.
-        timeout_s: the time limit for each call, including all its attempts.
+        timeout_s: the timeout for each call, including retries.
         tls: Twisted's TLS options instead of the files. Of ``CertificateOptions``, only the certificates, the key and
             the trust root are used. The result of ``optionsForClientTLS`` is used as it is, so its host name must be
             valid for all servers.
@@ -107,7 +107,7 @@ class Client:
             the client does so with a profile or the default server, but not with given URLs, which may be a proxy's.
 
     Raises:
-        SetupError: the variables or the profile are unusable.
+        SetupError: the environment variables or the profile are invalid.
     """
 
     def __init__(
@@ -222,8 +222,8 @@ class Client:
 
         With ``ttl_s``, the key gets a lease of its own. The next write with ``ttl_s`` revokes that lease, and so does
         :meth:`delete`, in whichever process they run, unless you have attached other keys to the lease. The lease stays
-        until it expires if the key is removed or overwritten in another way, if the answer to the write is lost, or if
-        the user may not read the key.
+        until it expires if the key is removed or overwritten in another way, if the response to the write is lost, or
+        if the user may not read the key.
 
         Args:
             lease: delete the key when this lease ends.
@@ -253,9 +253,9 @@ class Client:
     async def update(
         self, key: str | bytes, function: Callable[[bytes | None], str | bytes], *, ttl_s: int | timedelta | None = None
     ) -> bytes:
-        """Change a key atomically: pass its value to ``function``, write the result, and return the result.
+        """Update a key with compare-and-swap: pass its value to ``function``, write the result, and return the result.
 
-        If another client changes the key in between, the function is called again, so it should have no other effects.
+        If another client changes the key in between, the function is called again, so it should have no side effects.
         Nothing is written if the function raises an exception. Without ``ttl_s``, an unchanged value is not written
         either.
 
@@ -267,7 +267,7 @@ class Client:
 
         Raises:
             ContentionError: other clients have changed the key during each of 100 attempts. Nothing was written.
-            KVError: the write has failed, as in :meth:`put`. It is not repeated, so a change is never applied twice.
+            KVError: the write has failed, as in :meth:`put`. It is not retried, so a change is never applied twice.
         """
         ttl_s = None if ttl_s is None else checked_ttl(ttl_s)
         attempts = count(1)
@@ -305,7 +305,7 @@ class Client:
     async def txn(
         self, when: Iterable[Compare] = (), then: Sequence[RequestOp] = (), otherwise: Sequence[RequestOp] = ()
     ) -> Outcome:
-        """Check conditions and change keys in one atomic step. :class:`Key` makes the conditions and operations.
+        """Check conditions and change keys in one atomic step. :class:`Key` builds the conditions and operations.
 
         Args:
             when: the conditions.
@@ -318,7 +318,7 @@ class Client:
     def watch(
         self, key: str | bytes = "", *, prefix: str | bytes = "", revision: int = 0, previous: bool = False
     ) -> Changes:
-        """Follow the changes to ``key``, or to all keys that start with ``prefix``.
+        """Watch for changes to ``key``, or to all keys that start with ``prefix``.
 
         Args:
             revision: begin with the changes of this revision; 0 means with the next change.
@@ -332,7 +332,7 @@ class Client:
 
     @returns_deferred
     async def times(self, revisions: Iterable[int]) -> dict[int, datetime]:
-        """Return the time of each revision, to the second. Revisions whose time is unknown are left out.
+        """Return the time of each revision, to the second. Revisions whose time is unknown are omitted.
 
         Raises:
             NoTimesError: the server does not record times, for example because it is etcd.
@@ -355,7 +355,7 @@ class Client:
     # --- coordination ------------------------------------------------------------------------------------------------
 
     def lease(self, ttl_s: int | timedelta) -> Lease:
-        """Return a lease that renews itself: ``async with kv.lease(ttl_s=10) as lease``.
+        """Return a lease that is renewed automatically: ``async with kv.lease(ttl_s=10) as lease``.
 
         Args:
             ttl_s: how long the lease and its keys remain if this program crashes.
@@ -397,7 +397,7 @@ class Client:
 
         Args:
             election: the name of the election. Its keys are stored below ``NAME/``; do not put other keys there.
-            value: what other clients see while this program leads, for example its address.
+            value: what other clients see while this program is the leader, for example its address.
             ttl_s: how long there is no leader if this program crashes.
         """
         return Leading(self.channel, as_bytes(election), as_bytes(value), in_whole_seconds(ttl_s))
@@ -406,8 +406,8 @@ class Client:
         """Return a mapping of all keys with a prefix that stays up to date: ``async with kv.mirror("a/") as keys``.
 
         Args:
-            on_change: called with each :class:`Change` after the mapping has it. If it is an ``async`` function, each
-                call is awaited before the next one.
+            on_change: called with each :class:`Change` after the mapping is updated. If it is an ``async`` function,
+                each call is awaited before the next one.
         """
         return Mirror(self.channel, as_bytes(prefix), on_change)
 
@@ -439,7 +439,7 @@ class Client:
 
         Args:
             key: an :class:`Instance` of a service, or any key.
-            value: the value of the key. An instance takes none.
+            value: the value of the key. Omit it for an instance.
             ttl_s: how long the key remains if this program crashes.
             check: a :class:`Check`, the URL, command or function for one, or a list of these. The key exists only while
                 all checks pass.
@@ -455,7 +455,7 @@ class Client:
         return passing(await read_statuses(self.channel, name, tag))
 
     def catalog(self, name: str = "") -> Catalog:
-        """Follow the instances of a service, or of all services: ``async with kv.catalog("web") as catalog``."""
+        """Watch the instances of a service, or of all services: ``async with kv.catalog("web") as catalog``."""
         return Catalog(self.channel, name)
 
     # --- other calls -------------------------------------------------------------------------------------------------

@@ -28,8 +28,8 @@ MAX_NAMED = 100  # prefixes or users, for each kind of limit
 
 _SUBJECTS_PER_SLICE: Final = 20
 _OUTCOMES: Final = {  # fields of Use
-    "refused": "Requests that were refused because of a quota.",
-    "warned": "Requests beyond a quota that only warns.",
+    "refused": "Requests rejected by a quota.",
+    "warned": "Requests that exceeded a warn-only quota.",
 }
 
 
@@ -132,10 +132,10 @@ class QuotaMetrics:
 
 
 def _gauges(rankings: _Rankings, *, has_names: bool) -> tuple[Metric, ...]:
-    text = f"What the {MAX_NAMED} fullest prefixes and users use of each limit. Limits of 0 come last."
+    text = f"Usage of each limit, for the {MAX_NAMED} prefixes and users closest to it. Limits of 0 come last."
     uses = Metric("twistedkv_quota_use", text, "gauge")
-    limits = Metric("twistedkv_quota_limit", "The limits that belong to twistedkv_quota_use.", "gauge")
-    omitted = Metric("twistedkv_quota_omitted", "Prefixes or users that twistedkv_quota_use leaves out.", "gauge")
+    limits = Metric("twistedkv_quota_limit", "The limit for each series of twistedkv_quota_use.", "gauge")
+    omitted = Metric("twistedkv_quota_omitted", "Prefixes or users omitted from twistedkv_quota_use.", "gauge")
     for name, ranking in rankings.items():
         if not ranking.count:
             continue

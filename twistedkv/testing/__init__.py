@@ -116,7 +116,7 @@ class Server:
 
 
 class ServerProcess(Server):
-    """A server that tests can stop and start. It keeps its URL, its certificates and its data, however it ends.
+    """A server that tests can stop and start. It keeps its URL, its certificates and its data, even if it is killed.
 
     :func:`server` and the pytest fixture ``etcd`` provide one. That fixture is running and empty at the start of each
     test. The fixture ``etcd_server`` is the same server for a whole session, and is not emptied. To pass arguments to
@@ -140,7 +140,7 @@ class ServerProcess(Server):
         super().__init__(url, Path(options.get("data_dir") or directory))
 
     def start(self) -> None:
-        """Start the server if it has ended, and resume it if it is paused. Returns when clients can connect.
+        """Start the server if it is stopped, and resume it if it is paused. Returns when clients can connect.
 
         Raises:
             ServerError: the server does not start.
@@ -151,14 +151,14 @@ class ServerProcess(Server):
             self._process, _ = self._launch(self._options)
 
     def stop(self) -> None:
-        """Shut the server down. It first answers the calls in progress."""
+        """Shut the server down. It first completes the calls in progress."""
         self.resume()
         with self._process as process:
             process.terminate()
             process.wait()  # the end of the block closes standard input, which would end the process at once
 
     def kill(self) -> None:
-        """End the server at once, as ``kill -9`` does."""
+        """Kill the server immediately, as ``kill -9`` does."""
         with self._process as process:
             process.kill()
 
@@ -167,7 +167,7 @@ class ServerProcess(Server):
 
         Args:
             password: the password of root, if authentication is enabled. Without the password, such a server is
-                restarted with no data, unless an option says where the data is.
+                restarted with no data, unless an option specifies the data's location.
         """
         from urllib.error import HTTPError  # see Server._call
 
@@ -181,7 +181,7 @@ class ServerProcess(Server):
             self.start()
 
     def pause(self) -> None:
-        """Suspend the server. Its connections stay open, but nothing is answered until :meth:`resume`."""
+        """Suspend the server. Its connections stay open, but it does not respond until :meth:`resume`."""
         self._process.send_signal(SIGSTOP)
 
     def resume(self) -> None:

@@ -77,7 +77,7 @@ shared:
     summary: Read or watch a key
     description: >-
       Returns the value as it was written. With `wait` and `If-None-Match`, this is a long poll.
-      With `Accept: text/event-stream`, the response is a stream of the key's changes, which does not take `wait`.
+      With `Accept: text/event-stream`, the response is a stream of the key's changes, which does not accept `wait`.
     parameters: &parameters-of-key [*rev, *at, *wait, *if-match, *if-none-match, *last-event-id]
     responses:
       <<: *errors-of-reads
@@ -98,14 +98,14 @@ shared:
     summary: Write a key
     description: >-
       `If-Match` makes this a compare-and-swap, and `If-None-Match: *` only creates the key.
-      Conditions and `ttl` also need the permission to read the key.
+      Conditions and `ttl` also require permission to read the key.
     parameters:
       - $ref: "#/components/parameters/ttl"
       - *if-match
       - *if-none-match
     requestBody: {$ref: "#/components/requestBodies/Value"}
   - &replaced
-    description: The key has existed. Its value was replaced, or its TTL was renewed.
+    description: The key already existed. Its value was replaced, or its TTL was renewed.
     headers: &written-fields {<<: [*etag, *revision, *lease-fields]}
   - &created
     description: The key was created.
@@ -129,7 +129,7 @@ shared:
       Returns one page, in the order of the keys' bytes. A directory without keys is empty, not missing.
       With `wait` and `If-None-Match`, this is a long poll.
       With `Accept: text/event-stream`, the response is a stream of the changes of all keys below the directory, which
-      does not take `limit`, `start` and `wait`.
+      does not accept `limit`, `start` and `wait`.
     parameters: &parameters-of-directory
       - *prefix
       - $ref: "#/components/parameters/recursive"
@@ -154,7 +154,7 @@ shared:
       "304": {$ref: "#/components/responses/DirectoryNotModified"}
   - &delete-directory
     tags: [directories]
-    description: Deletes the keys in one revision, also those in folders.
+    description: Deletes the keys in one revision, including those in subdirectories.
     parameters:
       - *prefix
       - $ref: "#/components/parameters/confirmation"
@@ -196,15 +196,15 @@ info:
     **Names.** Keys and values are bytes. The path after `/kv/` is percent-decoded once, and is never normalised. A path
     that ends with a slash is a directory, and any other is a key. Clients and proxies change some paths, such as those
     with `..`, so `/kv?key=` and `/kv/?prefix=` can name any key and any directory. In JSON, bytes that are not UTF-8
-    are in Base64, under a name that ends with `_base64`. Over HTTP/1.1, the request line and the header fields can have
-    16 KiB together, so send longer keys by `/txn`.
+    are in Base64, under a name that ends with `_base64`. Over HTTP/1.1, the request line and headers are limited to 16
+    KiB in total, so send longer keys through `/txn`.
 
-    **Errors** are problem details (RFC 9457) with a `code` for programs. An unknown or repeated parameter gets 400. A
-    method that is not listed gets 405 with `Allow` and the code `method-not-allowed`.
+    **Errors** are problem details (RFC 9457) with a `code` for programs. An unknown or repeated parameter returns 400.
+    A method that is not listed returns 405 with `Allow` and the code `method-not-allowed`.
 
     **Browsers.** Each response has `Cache-Control: private, no-cache`, `Vary`, `X-Content-Type-Options`,
-    `Content-Security-Policy` and `Cross-Origin-Resource-Policy`, so no cache reuses a value without asking, and no
-    browser runs one. A page of another origin gets 403 unless `--cors` names that origin.
+    `Content-Security-Policy` and `Cross-Origin-Resource-Policy`, so caches must revalidate values, and browsers do not
+    execute them. A cross-origin request returns 403 unless `--cors` lists that origin.
   license: {name: Apache License 2.0, identifier: Apache-2.0}
 servers:
   - {url: /, description: The member that serves this document.}
@@ -307,7 +307,7 @@ paths:
       summary: Run a transaction
       description: >-
         Runs `then` if all conditions hold, and otherwise `else`, in one atomic step.
-        `If-Match` and `If-None-Match` are refused.
+        `If-Match` and `If-None-Match` are rejected.
       requestBody:
         required: true
         content:
@@ -320,7 +320,7 @@ paths:
       responses:
         <<: *errors-of-bodies
         "200":
-          description: The transaction has run. `succeeded` says whether its conditions held.
+          description: The transaction has run. `succeeded` reports whether its conditions held.
           headers: *revision
           content:
             application/json:
@@ -346,7 +346,7 @@ paths:
     head:
       operationId: headDescription
       tags: [meta]
-      summary: Read the header fields of this document
+      summary: Read the headers of this document
       security: []
       responses:
         "200": {description: The document exists.}
@@ -395,7 +395,7 @@ components:
     prefix:
       name: prefix
       in: query
-      description: Is appended to the directory of the path. It need not end with a slash.
+      description: Appended to the directory in the path. It need not end with a slash.
       schema: {$ref: "#/components/schemas/Name"}
       example: dark-
     recursive:
@@ -408,7 +408,7 @@ components:
       name: recursive
       in: query
       required: true
-      description: In a DELETE, confirms that all keys below the directory are meant. `?recursive` is true.
+      description: In a DELETE, confirms that all keys below the directory are to be deleted. `?recursive` is true.
       allowEmptyValue: true
       schema: {type: boolean, enum: [true]}
     limit:
@@ -431,7 +431,7 @@ components:
       in: query
       description: >-
         Like `rev`, for the revision at a time: a date and time, a time ago such as `90m`, or seconds since 1970.
-        The other forms of `tkv get --at` work too, in UTC. It cannot be given together with `rev`.
+        The other forms of `tkv get --at` work too, in UTC. It cannot be combined with `rev`.
       schema:
         anyOf:
           - {type: string, format: date-time}
@@ -441,9 +441,9 @@ components:
       name: wait
       in: query
       description: >-
-        While `If-None-Match` names the current state, wait this long for another state, and then answer 304.
-        A number of seconds, or a duration such as `30s`, of at most one hour.
-        Without `If-None-Match`, the response comes at once. It cannot be given together with `rev` or `at`.
+        Long polling: while `If-None-Match` matches the current state, wait this long for a change, and then return 304.
+        A number of seconds, or a duration such as `30s`, of at most one hour. Without `If-None-Match`, the response is
+        immediate. It cannot be combined with `rev` or `at`.
       schema:
         anyOf:
           - {type: integer, minimum: 0, maximum: 3600}
@@ -456,8 +456,8 @@ components:
       description: >-
         The key expires after this time: a number of seconds, or a duration such as `30s` or `1h30m`. It is rounded up
         to whole seconds and to the member's minimum, which is one and a half election timeouts, or 2 s by default.
-        Repeat the request to renew it; if the value is the same, that makes no revision and wakes no watcher.
-        A PUT without `ttl` makes the key permanent.
+        Repeat the request to renew it; if the value is the same, that creates no revision and notifies no watchers. A
+        PUT without `ttl` makes the key permanent.
       schema:
         anyOf:
           - {type: integer, format: int64, minimum: 1, maximum: 9000000000}
@@ -467,29 +467,29 @@ components:
       name: If-Match
       in: header
       description: >-
-        Answer 412 unless the current ETag is one of these, with or without `W/`. `*` matches any key that exists, and
+        Return 412 unless the current ETag is one of these, with or without `W/`. `*` matches any key that exists, and
         `"0"` a key that does not.
       schema: {$ref: "#/components/schemas/ETags"}
     If-None-Match:
       name: If-None-Match
       in: header
       description: >-
-        If the current ETag is one of these, a read waits or gets 304, and a change gets 412.
-        `*` matches any key that exists. In a long poll, `"0"` matches a key that does not exist.
+        If the current ETag is one of these, a read waits or returns 304, and a write returns 412. `*` matches any key
+        that exists. In a long poll, `"0"` matches a key that does not exist.
       schema: {$ref: "#/components/schemas/ETags"}
     Last-Event-ID:
       name: Last-Event-ID
       in: header
       description: >-
-        A stream resumes after the event with this `id`, such as `7` or `7.2`, whatever `rev` and `at` say.
-        Other requests ignore it.
+        A stream resumes after the event with this `id`, such as `7` or `7.2`, regardless of `rev` and `at`. Other
+        requests ignore it.
       schema: {type: string}
 
   headers:
     ETag:
       description: >-
-        Of a key, its `mod_revision` in quotes, or `"0"` if a read does not find it. Of a directory, an opaque tag that
-        changes with any key below it. All members give the same tag.
+        For a key, its `mod_revision` in quotes, or `"0"` if a read does not find it. For a directory, an opaque tag
+        that changes with any key below it. All members return the same tag.
       schema: {type: string, pattern: '^"[0-9a-fr-]+"$'}
       example: '"7"'
     KV-Revision:
@@ -502,22 +502,23 @@ components:
       description: The revision at which the key was created.
       schema: {$ref: "#/components/schemas/Revision"}
     KV-Version:
-      description: How often the key was written since it was created.
+      description: The number of times the key has been written since it was created.
       schema: {$ref: "#/components/schemas/Version"}
     KV-TTL:
-      description: The seconds until the key expires, if it does. Not in reads of the past, nor in a long poll's 304.
+      description: >-
+        The seconds until the key expires, if it does. Omitted from historical reads and from a long poll's 304.
       schema: {type: integer, format: int64, minimum: 0}
     KV-Lease:
       description: >-
-        The lease with which the key expires. It comes with `KV-TTL`. Each key with a `ttl` has a lease of its own,
-        which is revoked when a request for that key deletes or replaces it. Otherwise the lease stays until it expires.
+        The key's lease. It is sent with `KV-TTL`. Each key with a `ttl` has a lease of its own, which is revoked when a
+        request for that key deletes or replaces it. Otherwise the lease stays until it expires.
       schema: {$ref: "#/components/schemas/LeaseID"}
     Link:
       description: The next page, of the same revision (RFC 8288). The last page has no link.
       schema: {type: string, pattern: '^</kv/[^>]*>; rel="next"$'}
       example: </kv/flags/?rev=7&start=d>; rel="next"
     Retry-After:
-      description: The seconds after which to try again.
+      description: The number of seconds to wait before retrying.
       required: true
       schema: {type: integer, minimum: 1}
     WWW-Authenticate:
@@ -527,14 +528,14 @@ components:
 
   requestBodies:
     Value:
-      description: The value, which may be empty. It is stored as it is, whatever `Content-Type` says.
+      description: The value, which may be empty. It is stored as is, regardless of `Content-Type`.
       content:
         application/octet-stream:
           schema: {type: string, format: binary}
 
   responses:
     Value:
-      description: The value, as `text/plain` if it is UTF-8. A stream lacks the header fields.
+      description: The value, as `text/plain` if it is UTF-8. A stream omits these headers.
       headers: *key-fields
       content:
         application/octet-stream:  # first, because some generators use only the first type
@@ -545,7 +546,7 @@ components:
         text/event-stream: &events
           schema: {$ref: "#/components/schemas/EventStream"}
     Page:
-      description: A page of the directory. A stream lacks the header fields.
+      description: A page of the directory. A stream omits these headers.
       headers: *page-fields
       content:
         application/json:
@@ -556,10 +557,10 @@ components:
             more: false
         text/event-stream: *events
     KeyNotModified:
-      description: "`If-None-Match` names the current state, or still does at the end of `wait`."
+      description: "`If-None-Match` matches the current state, and `wait`, if set, has elapsed."
       headers: *key-fields
     DirectoryNotModified:
-      description: "`If-None-Match` names the current state, or still does at the end of `wait`."
+      description: "`If-None-Match` matches the current state, and `wait`, if set, has elapsed."
       headers: {<<: [*etag, *revision]}
     Deletion:
       description: The keys were deleted, if there were any.
@@ -576,7 +577,7 @@ components:
         Access-Control-Allow-Headers: {required: true, schema: {type: string}}
         Access-Control-Max-Age: {required: true, schema: {type: integer}}
     InvalidRequest:
-      description: "`invalid-request`: a parameter, a header field or the body is malformed or does not belong here."
+      description: "`invalid-request`: a parameter, a header or the body is malformed or not allowed."
       content: *problem
     LoginRequired:
       description: "`login-required`: authentication is enabled, and the credentials are missing or wrong."
@@ -584,15 +585,15 @@ components:
       content: *problem
     Forbidden:
       description: >-
-        `permission-denied`: no role of the user permits this.
-        `foreign-origin`: the request comes from a page whose origin `--cors` does not name.
+        `permission-denied`: none of the user's roles permits this. `foreign-origin`: the request comes from a page
+        whose origin `--cors` does not name.
       content: *problem
     NotFound:
       description: "`not-found`: the key does not exist."
       headers: {<<: [*etag, *revision]}
       content: *problem
     MethodNotAllowed:  # no operation refers to it, because it is the response to the methods that are not listed
-      description: "`method-not-allowed`: the path does not take the method. `curl -d` without `-X PUT` sends a POST."
+      description: "`method-not-allowed`: the path does not support the method. `curl -d` without `-X PUT` sends a POST."
       content: *problem
     FutureRevision:
       description: "`future-revision`: `rev` or `at` is in the future."
@@ -622,7 +623,7 @@ components:
     TooManyRequests:
       description: >-
         `too-many-requests`: the member has too many requests, long polls or streams.
-        `rate-limited`: the user makes more writes or reads in a second than its quota allows.
+        `rate-limited`: the user has exceeded its rate limit for writes or reads.
       headers: *retry-after
       content: *problem
     InternalError:
@@ -630,14 +631,14 @@ components:
       content: *problem
     Unavailable:
       description: >-
-        `unavailable`: the member cannot answer now, for example because it has no leader or is a standby.
-        `outcome-unknown`: the change may or may not be made, so read the keys before you repeat it.
+        `unavailable`: the member cannot respond now, for example because it has no leader or is a standby.
+        `outcome-unknown`: the change may or may not have been applied, so read the keys before you retry.
       headers: *retry-after
       content: *problem
     NoSpace:
       description: >-
         `no-space`: the database has reached its quota.
-        `quota-exceeded`: a prefix has no room for the change, or the user may have no more leases or watches.
+        `quota-exceeded`: the change exceeds a prefix's quota, or the user has reached its limit of leases or watches.
       content: *problem
 
   schemas:
@@ -706,11 +707,11 @@ components:
         deleted: &deleted {type: integer, format: int64, minimum: 0, description: The number of deleted keys.}
         warning: &warning
           type: string
-          description: Says that a prefix without a final slash, such as `shop`, has also deleted keys outside `shop/`.
+          description: Warns that a prefix without a final slash, such as `shop`, has also deleted keys outside `shop/`.
       required: [deleted]
 
     Transaction:
-      description: Each list can have as many items as `--max-txn-ops` allows, by default 128.
+      description: Each list can contain as many items as `--max-txn-ops` allows, by default 128.
       type: object
       properties:
         if: {type: array, items: {$ref: "#/components/schemas/Condition"}}
@@ -719,8 +720,8 @@ components:
       additionalProperties: false
     Condition:
       description: >-
-        Compares one property of a key with what is given here. The numbers of a key that does not exist are 0, and no
-        comparison of its value holds.
+        Compares one property of a key with the given value. For a key that does not exist, the revisions and the
+        version are 0, and no comparison of its value holds.
       type: object
       properties:
         key: *name
@@ -849,8 +850,8 @@ components:
         | `problem` | `Problem` | last; the stream has failed, or cannot be resumed now |
 
         An `id` is a revision, or `REVISION.N` after the first N changes of a revision that has more. Send the last one
-        as `Last-Event-ID` to resume. Every 15 seconds, the stream has a comment, and may have an `id` without data.
-        A stream ignores `If-Match` and `If-None-Match`.
+        as `Last-Event-ID` to resume. Every 15 seconds, the stream sends a comment, and may send an `id` without data. A
+        stream ignores `If-Match` and `If-None-Match`.
       type: string
       examples:
         - |+
@@ -864,7 +865,7 @@ components:
           data: {"key":"flags/dark-mode","mod_revision":8}
 
     ReadyEvent:
-      description: The stream has the changes after this revision.
+      description: The stream delivers the changes after this revision.
       type: object
       properties:
         revision: {type: integer, format: int64, minimum: 0}
@@ -884,7 +885,7 @@ components:
       type: object
       properties:
         type: {type: string, const: "about:blank"}
-        title: {type: string, description: The phrase of the status.}
+        title: {type: string, description: The HTTP status phrase.}
         status: {type: integer, minimum: 400, maximum: 599}
         code: {$ref: "#/components/schemas/ProblemCode"}
         detail: {type: string, description: "The cause, and what to do. The wording may change."}

@@ -83,9 +83,9 @@ class TurnMonitor(Collector):
         if self._poller is None:
             return
         yield histogram("twistedkv_reactor_turn_duration_seconds", "Duration of the reactor's turns.", self._durations)
-        text = "Most CPU time that one turn of the reactor has taken since the member became ready."
+        text = "Longest CPU time of one reactor turn since the member became ready."
         yield single("twistedkv_reactor_longest_turn_cpu_seconds", "gauge", text, self._longest_cpu_s)
-        text = "Turns of the reactor over 50 ms. The cause is cpu if the member computed that long, or else waiting."
+        text = "Turns of the reactor over 50 ms. The cause is cpu if the turn was CPU-bound, and otherwise waiting."
         slow = Metric("twistedkv_reactor_slow_turns_total", text, "counter")
         for cause, count in self._slow.items():
             slow.add_sample(slow.name, {"cause": cause}, count)

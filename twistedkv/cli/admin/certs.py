@@ -110,10 +110,10 @@ class _CreateByDefault(Group):
 
 @click.group(cls=_CreateByDefault)
 def certs() -> None:
-    """List, renew and revoke certificates, or create them by hand.
+    """List, renew and revoke certificates, or create them manually.
 
-    A cluster issues and renews certificates itself: see `member invite` and `user invite`. The commands list, revoke,
-    rotate-ca and adopt, and renew without a directory, talk to the cluster. The others work on files.
+    A cluster issues and renews certificates automatically: see `member invite` and `user invite`. The commands list,
+    revoke, rotate-ca and adopt, and renew without a directory, talk to the cluster. The others work on files.
 
     `certs DIRECTORY` is short for `certs create DIRECTORY`.
 
@@ -141,12 +141,13 @@ for _command in (register.list_certificates, register.revoke, register.rotate_ca
     help="Create only a client certificate for this user of the cluster: NAME.crt and NAME.key.",
 )
 def create(directory: str, authority: str | None, hosts: tuple[str, ...], user: str) -> None:
-    """Create a CA, and certificates for a server, a peer and a client, by hand.
+    """Manually create a CA and server, peer and client certificates.
 
-    Certificates that are not due for renewal are kept. Those of server and peer are valid for localhost, every --host
-    and, without --ca, the host name of this machine. Use `certs renew` to remove hosts. A member uses the files if they
-    are in the directory pki of its data directory, and reloads them when they change. If you name them with options
-    such as --peer-cert-file, also set --peer-cert-allowed-cn=twistedkv-peer, because the same CA signs for clients.
+    Certificates that are not due for renewal are kept. The server and peer certificates are valid for localhost, every
+    --host and, without --ca, the host name of this machine. Use `certs renew` to remove hosts. A member uses the files
+    if they are in the directory pki of its data directory, and reloads them when they change. If you name them with
+    options such as --peer-cert-file, also set --peer-cert-allowed-cn=twistedkv-peer, because the same CA signs client
+    certificates.
 
     \b
     Examples:
@@ -206,8 +207,9 @@ def renew(directory: str | None, authority: str | None, hosts: tuple[str, ...], 
     --endpoints, --cacert, --cert and --key. Most programs then need a restart. etcd's Go client reads its certificate
     for each connection if it is set up with transport.TLSInfo, as in Kubernetes.
 
-    The CA file may be shared with other clusters. A renewal replaces only the CA that has signed the certificate, and
-    those that its cluster has sent before. It lists these beside the certificate, as in client.crt.authorities.
+    The CA file may be shared with other clusters. A renewal replaces only the CA that signed the certificate and the
+    CAs that its cluster sent earlier. These are listed in a file next to the certificate, such as
+    client.crt.authorities.
 
     With DIRECTORY, its three certificates are signed again by the CA there or in --ca. The hosts stay the same, unless
     --host replaces them.

@@ -49,8 +49,8 @@ def lock(arguments: tuple[str, ...], ttl_s: int, no_wait: bool, stop_if_lost: bo
     exits with PROGRAM's status. PROGRAM gets the environment variables ETCD_LOCK_KEY and ETCD_LOCK_REV, which increases
     with each owner of the lock. Write "--" before a program with options.
 
-    Signals are passed on to PROGRAM. The lock is held until the processes that PROGRAM has started have ended, too,
-    except for daemons. If tkv is killed, PROGRAM gets SIGTERM, and SIGKILL after a third of --ttl, or at most 5 s.
+    Signals are forwarded to PROGRAM. The lock is held until PROGRAM's child processes, other than daemons, have also
+    exited. If tkv is killed, PROGRAM gets SIGTERM, and SIGKILL after a third of --ttl, or at most 5 s.
 
     The lock is lost if it cannot be renewed for --ttl seconds, or if its key is deleted. Another client can then
     acquire the lock. The exit status is 76 in that case, unless PROGRAM keeps running and then fails with its own

@@ -135,7 +135,7 @@ def validate(arguments: tuple[str, ...]) -> None:
 @downgrade.command("enable", example="downgrade enable 3.6")
 @click.argument("arguments", nargs=-1, metavar="VERSION")
 def enable_downgrade(arguments: tuple[str, ...]) -> None:
-    """Start a downgrade to VERSION. Then replace the program on one member at a time."""
+    """Start a downgrade to VERSION. Then replace the binary on one member at a time."""
     _downgrade("enable", pb.DowngradeRequest.ENABLE, _parse_version(arguments))
 
 

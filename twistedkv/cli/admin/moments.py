@@ -25,19 +25,22 @@ if TYPE_CHECKING:
 
 _MAX_SKEW_S: Final = 5  # a backup that is dated further ahead than this shows a wrong clock
 
-series_option = click.option("--series", metavar="ID", default="", help="Use this series, if the place has several.")
+series_option = click.option(
+    "--series", metavar="ID", default="", help="Series to use, if the backup location has several."
+)
 
 
 @click.command("list", cls=Command, example="snapshot list s3://backups/kv -w table")
-@exact_arguments("PLACE", "snapshot list requires a directory or s3://BUCKET/PREFIX")
+@exact_arguments("LOCATION", "snapshot list requires a directory or s3://BUCKET/PREFIX")
 @ignored_timeout_option
 def list_spans(place: str) -> None:
-    """Show the spans of time that can be restored from a directory or a bucket.
+    """Show the time ranges that can be restored from a backup location.
 
-    Any moment within a span can be restored. The list shows gaps, but not damage; `snapshot verify` finds that.
+    LOCATION is a directory or s3://BUCKET/PREFIX. You can restore any point in time within a range. The list shows
+    gaps, but not corruption; use `snapshot verify` to detect that.
 
-    A series is a random ID that all members of a cluster share. A restored cluster begins a new one, and so does a
-    cluster that has gone back in time, for example by --force-new-cluster on a member that was behind. A snapshot is
+    A series is a random ID that all members of a cluster share. A restored cluster starts a new series, and so does a
+    cluster whose history was rolled back, for example by --force-new-cluster on a member that was behind. A snapshot is
     named twistedkv-TIME-rREVISION-MEMBER-CLUSTER-SERIES.db, with the time in UTC, so the names sort by time.
     """
     from twistedkv.server.backup.archive import Archive, place_at

@@ -105,21 +105,21 @@ def _show_line(invitation: pb.Invitation, line: str, where: str) -> None:
 
 @click.command("invite", cls=Command, example="member invite b")
 @click.argument("name")
-@click.option("--replica", is_flag=True, help="The member is to be a replica, and never votes.")
-@click.option("--local", is_flag=True, help="The member will run on this machine, so loopback addresses will do.")
+@click.option("--replica", is_flag=True, help="Invite the member as a replica, which never votes.")
+@click.option("--local", is_flag=True, help="The member will run on this machine, so allow loopback addresses.")
 @connected
 async def invite_member(channel: Channel, name: str, replica: bool, local: bool) -> None:
     """Print the command that starts a new member.
 
-    The member creates its keys, gets its certificates, joins as a learner, and votes when it has caught up. The same
-    command starts it again later, and finishes a join that was interrupted.
+    The member creates its keys, gets its certificates, joins as a learner, and is promoted when it has caught up. The
+    same command restarts it later, and resumes an interrupted join.
 
-    Of several invitations for one name, the first that is redeemed gets the name, and the others work only after that
-    member is removed. A new invitation cancels an unfinished join under its name. To add a removed member again, delete
-    its data directory, and invite it.
+    If there are several invitations for one name, the first one used takes the name, and the others work only after
+    that member is removed. A new invitation cancels an unfinished join under its name. To add a removed member again,
+    delete its data directory, and invite it.
 
-    A member that listens only on loopback invites only with --local. Give the new member an address of its own, such as
-    --address=127.0.0.2.
+    If the existing member listens only on loopback, --local is required. Give the new member a separate address, such
+    as --address=127.0.0.2.
     """
     if not _is_member_name(name):
         text = f"a member cannot have the name {name!r}; use letters, digits and dashes"
@@ -144,9 +144,10 @@ def _is_member_name(name: str) -> bool:
 @click.argument("name")
 @connected
 async def invite_user(channel: Channel, name: str) -> None:
-    """Print the command that gives a user a certificate.
+    """Print the command with which a user gets a certificate.
 
-    Any user but root is created if it does not exist, without a password or roles. Invite it once for each machine.
+    If the user does not exist and is not root, it is created without a password or roles. Create one invitation for
+    each machine.
     """
     invitation = await create_invitation(channel, pb.InviteRequest(name=name))
     if name != "root":  # which needs a password for the day on which its certificate is lost
@@ -174,7 +175,7 @@ async def _warn_of_earlier_certificates(channel: Channel, name: str) -> None:
 @click.command("list", cls=Command, example="certs list")
 @connected
 async def list_certificates(channel: Channel) -> None:
-    """List the cluster's CAs, and the certificates and open invitations that they have issued.
+    """List the cluster's CAs, and the certificates and pending invitations that they have issued.
 
     A certificate from `certs create` is listed once it has been used to connect.
     """
@@ -244,20 +245,20 @@ def _warn_of_outsiders(response: pb.RegisterResponse) -> None:
 @click.option("--require-all", is_flag=True, help="Fail if a member may still accept the certificates.")
 @connected
 async def revoke(channel: Channel, name: str, require_all: bool) -> None:
-    """Revoke certificates, and wait until each member refuses them and has closed their connections.
+    """Revoke certificates, and wait until each member rejects them and has closed their connections.
 
-    NAME stands for all certificates and invitations of a user, and an ID from `certs list` or a FILE that ends with
-    .crt or .pem for one certificate. A member whose client.crt is revoked creates a new one. A revocation cannot be
-    undone; invite the user again. A browser that was signed in to the console by such a certificate is signed out.
+    NAME selects all certificates and invitations of a user. An ID from `certs list`, or a FILE that ends with .crt or
+    .pem, selects one certificate. A member whose client.crt is revoked creates a new one. A revocation cannot be
+    undone; invite the user again. A browser that was signed in to the console with such a certificate is signed out.
 
     Only FILE works for a certificate from `certs create` that has never connected, and for the peer.crt and client.crt
     of a member that was removed before the first invitation or `certs adopt`.
 
-    The command waits up to ten seconds, and names the members that may still accept the certificates; repeat it to ask
-    them again. The revocation stays in force, and the exit status is 0 unless you add --require-all. A member that is
-    not running is no failure, because it learns of the revocation before it serves clients again. One that does not
-    answer may serve the client until five seconds after it has caught up. Members of etcd, and those with certificates
-    of your own CA, do not reliably refuse the client.
+    The command waits up to ten seconds, and lists the members that may still accept the certificates; run it again to
+    recheck them. The revocation stays in force, and the exit status is 0 unless you add --require-all. A member that is
+    not running does not count as a failure, because it learns of the revocation before it serves clients again. An
+    unresponsive member may serve the client until five seconds after it has caught up. etcd members, and members with
+    certificates from your own CA, do not reliably reject the client.
     """
     request = pb.RevokeRequest(name=name)
     if Path(name).suffix.lower() in (".crt", ".pem"):
@@ -335,8 +336,8 @@ async def _are_closed(channel: Channel, urls: Sequence[str]) -> bool:
 async def adopt(channel: Channel, directory: str | None) -> None:
     """Let a cluster that was set up with `certs create` manage its certificates.
 
-    DIRECTORY has ca.key, which is sent to the members. It can be left out if the member already has that key. All
-    members must run.
+    DIRECTORY contains ca.key, which is sent to the members. You can omit it if the member already has that key. All
+    members must be running.
     """
     if not all(each.secure for each in channel.endpoints) or settings().insecure_skip_tls_verify:
         raise CommandError("the CA's key is only sent over TLS, to a verified server", Status.BAD_ARGUMENTS)
@@ -347,21 +348,26 @@ async def adopt(channel: Channel, directory: str | None) -> None:
 
 
 @click.command("rotate-ca", cls=Command, example="certs rotate-ca")
-@click.option("--force", is_flag=True, help="Wait for nobody: revoke the certificates that still need the old CA.")
-@click.option("--restarted", is_flag=True, help="The Go programs that the command has named were restarted.")
+@click.option("--force", is_flag=True, help="Do not wait: revoke the certificates that still need the old CA.")
+@click.option("--restarted", is_flag=True, help="Confirm that you have restarted the listed Go programs.")
 @click.option("--yes", is_flag=True, help="Do not ask before the old CA is dropped.")
 @click.option(
-    "--timeout", "timeout_s", type=Duration(), default="1m", show_default=True, help="How long to wait for others."
+    "--timeout",
+    "timeout_s",
+    type=Duration(),
+    default="1m",
+    show_default=True,
+    help="How long to wait for members and clients.",
 )
 @connected
 async def rotate_ca(channel: Channel, force: bool, restarted: bool, yes: bool, timeout_s: float) -> None:
-    """Replace the cluster's CA without an outage.
+    """Rotate the cluster's CA without downtime.
 
     The old CA is dropped when all members and all known clients have the new one. Clients from `tkv login` get it
-    within ten minutes of their next use; others run `tkv certs renew`, and connect again. If the command ends before
-    that, run it again to continue. Running programs that trust only the old CA can still verify the members
-    afterwards; the command says for how long, or else which ones to restart. A member cannot tell a restart from a new
-    connection, so it believes --restarted.
+    within ten minutes of their next use; others run `tkv certs renew`, and connect again. If the command exits before
+    that, run it again to continue. Running programs that trust only the old CA can still verify the members afterwards;
+    the command reports for how long, or else which programs to restart. A member cannot tell a restart from a new
+    connection, so it relies on --restarted.
 
     The command waits for members that are down, for certificates from the old CA, and for connections that were made
     with one. After --force, a member that was down has to be removed and invited again.

@@ -64,7 +64,7 @@ _ca_option = click.option(
     "--ca",
     metavar="DIR",
     type=click.Path(exists=True, file_okay=False, path_type=Path),
-    help="Directory with the CA and its key, such as an old member's pki. Encrypted automatic backups need none.",
+    help="Directory with the CA and its key, such as an old member's pki. Not needed for encrypted automatic backups.",
 )
 
 
@@ -81,9 +81,11 @@ def _moment_options(command: Callable[..., None]) -> Callable[..., None]:
     number = click.IntRange(1)
     for option in (
         series_option,
-        click.option("--index", metavar="N", type=number, help="Restore the moment of this entry of the log."),
-        click.option("--rev", metavar="REVISION", type=number, help="Restore the moment of this revision."),
-        click.option("--at", metavar="TIME", help='Restore this moment, such as "10 minutes ago" or 2026-12-17T14:00.'),
+        click.option("--index", metavar="N", type=number, help="Restore to this Raft log index."),
+        click.option("--rev", metavar="REVISION", type=number, help="Restore to this revision."),
+        click.option(
+            "--at", metavar="TIME", help='Restore to this time, such as "10 minutes ago" or 2026-12-17T14:00.'
+        ),
     ):
         command = option(command)
     return command
@@ -93,13 +95,13 @@ def _moment_options(command: Callable[..., None]) -> Callable[..., None]:
 def snapshot() -> None:
     """Save, list, inspect and restore snapshots.
 
-    `tkv help backup` is the guide. The commands take a file, a directory with backups, or s3://BUCKET/PREFIX. A URL
+    `tkv help backup` is the guide. The commands accept a file, a directory with backups, or s3://BUCKET/PREFIX. A URL
     that ends in .db or .gz names one snapshot, unless the bucket has no such object but has backups under that prefix.
     A slash at the end always means the prefix. Backups in a bucket are compressed with gzip. You can download a bucket
     to a directory, or upload a directory to a bucket.
 
-    A snapshot that is read may be a gzip, bzip2, xz, zip or tar file, which is unpacked in TMPDIR. For other formats,
-    use a pipe: `zstd -dc backup.db.zst | tkv snapshot status -`.
+    An input snapshot can be a gzip, bzip2, xz, zip or tar file, which is unpacked in TMPDIR. For other formats, use a
+    pipe: `zstd -dc backup.db.zst | tkv snapshot status -`.
     """
 
 
@@ -118,8 +120,9 @@ def save(file: str, keep: Retention | None, **keys: str) -> None:
     """Save the data of a server to FILE, to s3://BUCKET/PREFIX, or to standard output if FILE is "-".
 
     FILE appears only when the snapshot is complete. With several --endpoints, saves the data of the most up-to-date
-    server. With authentication, this requires the role root. The file has the hashes of all passwords, so only you can
-    read it. It is encrypted only if you give a key, and never has the CA; keep a copy of a member's pki directory, too.
+    server. With authentication, this requires the role root. The file contains all password hashes, so it is readable
+    only by you. It is encrypted only if you specify a key, and never contains the CA; keep a copy of a member's pki
+    directory, too.
 
     With --keep, the file is named like an automatic backup, and older backups of this cluster are deleted, including
     automatic ones. 24,48h,7d,4w keeps the newest 24, and the last one of each of 48 hours, 7 days and 4 weeks. Days and
@@ -301,7 +304,9 @@ def snapshot_status(file: str, series: str, skip_hash_check: bool, **keys: str) 
 @_ca_option
 @click.option("--initial-cluster", metavar="NAME=URL,…", default="", help="All members of the new cluster.")
 @click.option(
-    "--none-started", is_flag=True, help="No member starts before all are restored, so later series' revocations count."
+    "--none-started",
+    is_flag=True,
+    help="Confirm that no member starts until all are restored, so that revocations from later series apply.",
 )
 @click.option(
     "--initial-cluster-token", metavar="TEXT", default="etcd-cluster", show_default=True, help="Token of the cluster."
@@ -332,28 +337,30 @@ def restore(
 ) -> None:
     """Create the first member of a new cluster from backups, and print the command that starts it.
 
-    If FILE is a directory with backups or s3://BUCKET/PREFIX, this restores the newest moment, or the one that you
-    choose, with the latest CA and all revocations. That needs space for two copies of the database in TMPDIR. Times are
-    those of the members' clocks. FILE may also be a single snapshot, which lacks later revocations.
+    If FILE is a directory with backups or s3://BUCKET/PREFIX, this restores the latest point in time, or the one that
+    you choose, with the latest CA and all certificate revocations. This needs space for two copies of the database in
+    TMPDIR. Times refer to the members' clocks. FILE can also be a single snapshot, which does not include later
+    revocations.
 
-    Restores keys, their history, leases, users and v2 keys. Each lease starts its TTL again, but a v2 key keeps its
+    Restores keys, their history, leases, users and v2 keys. The TTL of each lease is reset, but a v2 key keeps its
     expiry time. If clients cache or watch keys, use --bump-revision to raise the revision, and the v2 index, above any
-    that the clients have seen. If you go back to a moment before an earlier restore, add that restore's bump.
+    that the clients have seen. If you restore to a point before an earlier restore, add that restore's bump.
 
-    The member's variables and --config-file supply all options that are not given, except --initial-cluster and its
-    token. For a restore beside that member, override them, as in --storage="".
+    Options that you do not specify are read from the member's environment variables and --config-file, except
+    --initial-cluster and its token. To restore a separate copy alongside that member, override them, as in
+    --storage="".
 
-    --ca must have the cluster's current CA. The member gets its key, and the keys in its file `revoked` stay revoked.
-    The command refuses a data directory whose pki has another CA.
+    --ca must contain the cluster's current CA. The member gets the CA's key, and the keys listed in the file `revoked`
+    there stay revoked. The command rejects a data directory whose pki directory contains a different CA.
 
     Restore into an empty data directory and database. A restore that fails or is interrupted leaves no files. After
-    SIGKILL or a power cut, run it again before you start the member, and delete twistedkv-* in TMPDIR.
+    SIGKILL or a power failure, run it again before you start the member, and delete twistedkv-* in TMPDIR.
 
     Invite the other members, or run this command for each of them with the same release, FILE, --ca and
-    --initial-cluster, and with the --series and --index that the first restore prints. Members with different moments,
-    CAs or revocations refuse each other. A new --initial-cluster-token keeps the old members out. Without --ca, a
-    restore from a file does not revoke their keys. Revocations of a cluster that was restored from this one count, too,
-    if its backups are in the same place; with several members, that requires --none-started.
+    --initial-cluster, and with the --series and --index that the first restore prints. Members with different points in
+    time, CAs or revocations reject each other. A new --initial-cluster-token keeps the old members out. Without --ca, a
+    restore from a file does not revoke their keys. Revocations made in a cluster that was restored from this one also
+    apply if its backups are in the same location; with several members, that requires --none-started.
     """
     if mark_compacted != bool(bump_revision):
         raise CommandError("--mark-compacted required if --bump-revision > 0", Status.BAD_ARGUMENTS)
@@ -381,7 +388,7 @@ def restore(
 
 
 @snapshot.command(example="snapshot verify s3://backups/kv --encryption-key-file keys")
-@exact_arguments("PLACE", "snapshot verify requires a directory, s3://BUCKET/PREFIX or a file")
+@exact_arguments("LOCATION", "snapshot verify requires a directory, s3://BUCKET/PREFIX or a file")
 @_moment_options
 @_ca_option
 @click.option("--max-age", "max_age_s", type=_Age(), help="Fail if the newest backup is older, such as 2h or 1d.")
@@ -399,13 +406,13 @@ def verify(
     max_age_s: float | None = None,
     **keys: str,
 ) -> None:
-    """Rehearse a restore, say what it would bring back, and keep nothing.
+    """Verify a backup with a test restore, and report what it contains.
 
-    This restores a member in TMPDIR, and loads its data as a start does. It does not change PLACE. It fails if a
-    restore with the same options would fail, and says what would become of the CA.
+    This restores a member in TMPDIR, loads its data as at startup, and then deletes it. It does not change LOCATION. It
+    fails if a restore with the same options would fail, and reports what would happen to the CA.
 
-    With --max-age, it also fails if the backups have stopped. An idle cluster only adds one every --backup-every, so
-    allow more than that. The age of a single snapshot is the time in its name, or else that of the file.
+    With --max-age, it also fails if backups have stopped. An idle cluster writes a backup only once per --backup-every,
+    so allow more than that. The age of a single snapshot is the time in its name, or else the file's modification time.
     """
     if max_age_s is not None and (at is not None or rev or index):
         raise CommandError("--max-age cannot be used with --at, --rev or --index", Status.BAD_ARGUMENTS)
@@ -457,7 +464,7 @@ def _as_options(flags: Mapping[str, str]) -> dict[str, str]:
 @key_options
 @member_options(*KEY_OPTIONS)
 def hashkv(file: str, rev: int, series: str, **keys: str) -> None:
-    """Print the hash of the keys and their history in a snapshot, to compare it with other members.
+    """Print the hash of the keys and their history in a snapshot, for comparison with other members.
 
     It is the hash that `endpoint hashkv` prints for the same revision. Unlike `etcdutl hashkv`, this does not change
     the file.
@@ -486,7 +493,8 @@ def hashkv(file: str, rev: int, series: str, **keys: str) -> None:
 def migrate(**ignored: object) -> None:
     """Does nothing; kept for scripts written for etcdutl.
 
-    After an upgrade, a member updates its data itself at its first start. For the way back, see `tkv help upgrading`.
+    After an upgrade, a member migrates its data automatically when it first starts. To roll back, see `tkv help
+    upgrading`.
     """
     write_lines(["Nothing to migrate: after an upgrade, a member updates its data itself at its first start."])
 

@@ -66,10 +66,9 @@ def import_data(
 ) -> None:
     """Convert the data directory of a stopped etcd member (3.4 to 3.7) into the new data directory TO.
 
-    Start twistedkv in TO with etcd's options, except --wal-dir. It takes the etcd member's place in the cluster, with
-    all keys, their history, leases and users. With etcd 3.4, import all members before you start any of them. The etcd
-    data directory is not changed. A snapshot becomes a new cluster with one member; `snapshot restore` has more
-    options.
+    Start twistedkv in TO with etcd's options, except --wal-dir. It replaces the etcd member in the cluster, with all
+    keys, their history, leases and users. With etcd 3.4, import all members before you start any of them. The etcd data
+    directory is not changed. A snapshot becomes a new cluster with one member; `snapshot restore` has more options.
 
     With --kine, the table of a stopped k3s becomes a new cluster with one member, with the same revisions. The command
     first watches the table for 11 seconds to make sure that k3s is stopped, and does not change it.
@@ -139,8 +138,8 @@ def copy(
     A CA in FROM is not copied. Start the member with its old data directory, or copy pki from there. Otherwise the
     member creates a new CA, which your clients do not trust.
 
-    A password for PostgreSQL can be in the URL, in PGPASSWORD or in ~/.pgpass. For the database that the member's
-    variables or --config-file name, the command takes the password from there.
+    A password for PostgreSQL can be in the URL, in PGPASSWORD or in ~/.pgpass. If the member's environment variables or
+    --config-file specify the same database, the password is read from there.
     """
     from twistedkv.app.data.storagecopy import Storage, copy_storage
     from twistedkv.app.data.urls import shown_storage, storage_place
@@ -177,7 +176,7 @@ def copy(
 @key_options
 @member_options(*KEY_OPTIONS)
 def check(url: str, storage_password_command: str, **keys: str) -> None:
-    """Check a member's database, and explain repairs.
+    """Check a member's database, and suggest repairs.
 
     URL is the value of the member's option --storage. A write-ahead log in the database is checked, too. The database
     is not changed. With SQLite, PostgreSQL and MySQL, the member may be running.

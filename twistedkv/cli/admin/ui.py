@@ -41,13 +41,13 @@ async def _check_connection(channel: Channel) -> None:
 @click.command(cls=Command, example="ui --read-only")
 @click.option("--port", type=click.IntRange(0, 65535), default=0, help="Listen on this port instead of a free one.")
 @click.option("--no-open", is_flag=True, help="Only print the address, without opening a browser.")
-@click.option("--read-only", is_flag=True, help="Refuse all changes.")
+@click.option("--read-only", is_flag=True, help="Reject all changes.")
 @connected
 async def ui(channel: Channel, port: int, no_open: bool, read_only: bool) -> None:
-    """Show and change the cluster in a browser.
+    """Open the web console in a browser.
 
-    Serves a page on this machine until you press Ctrl-C. The console connects with the certificates and the user from
-    the command line or the current profile, so the browser needs no credentials.
+    Serves the console on this machine until you press Ctrl-C. The console connects with the certificates and the user
+    from the command line or the current profile, so the browser needs no credentials.
     """
     from twistedkv.cli.admin.whoami import user_of
     from twistedkv.console.server import ConsoleServer

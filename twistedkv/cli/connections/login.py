@@ -40,16 +40,16 @@ def login(urls: tuple[str, ...], directory: str | None, password_command: str) -
 
     With the token from `tkv user invite`, creates a key, gets a certificate for it, and saves the connection under the
     user's name, or under --profile. The certificate is renewed automatically. The token can also be in a file,
-    or in the variable TWISTEDKVCTL_INVITATION.
+    or in the environment variable TWISTEDKVCTL_INVITATION.
 
     With URLs, connects to the cluster, and prompts for missing certificates and credentials unless options such as
     --cacert and --user specify them. The connection is saved under the host name, or under --profile.
 
-    A profile learns the cluster's other members whenever it is used, and fails over to them. If all connections must go
-    through a proxy, log in with --no-auto-sync.
+    A profile discovers the cluster's other members whenever it is used, and fails over to them. If all connections must
+    go through a proxy, log in with --no-auto-sync.
 
     The profile of another cluster is never replaced, and neither are other certificates in --directory. Choose another
-    --profile, or remove the old one first; the token is not used up.
+    --profile, or remove the old one first; the token remains valid.
 
     The connections are saved in twistedkv/profiles.json, below $XDG_CONFIG_HOME or ~/.config. Only you can read that
     file. It contains the password, unless you use --password-command.

@@ -53,18 +53,18 @@ def _complete(context: click.Context, parameter: click.Parameter, incomplete: st
 def curl(words: tuple[str, ...]) -> None:
     """Run curl with the server and certificates of tkv.
 
-    Give a path instead of a URL, such as /kv/KEY, /txn or /health. All options after "curl" are curl's, and so is the
-    exit status. Put the options of tkv, such as --endpoints, --profile and --user, before "curl".
+    Give a path instead of a URL, such as /kv/KEY, /txn or /health. All options after "curl" are passed to curl, and tkv
+    exits with curl's status. Put tkv's own options, such as --endpoints, --profile and --user, before "curl".
 
-    Of several endpoints, the first that is ready within --dial-timeout gets the request, which is not repeated on
-    another one. To limit its time, use curl's --max-time; --command-timeout has no effect on it. curl connects only to
-    that server, even after a redirection, and ignores proxies in the environment. Your password does not appear on
-    its command line.
+    With several endpoints, the request goes to the first one that is ready within --dial-timeout, and is not retried on
+    another. To set a timeout, use curl's --max-time; --command-timeout has no effect on it. curl connects only to that
+    server, even after a redirect, and ignores proxies in the environment. Your password does not appear on its command
+    line.
 
-    The path is not cleaned, and {} and [] are not expanded. Spaces, "#" and characters beyond ASCII are escaped for
+    The path is not normalised, and {} and [] are not expanded. Spaces, "#" and non-ASCII characters are escaped for
     you, but "%" and "?" are not. The output is not buffered, and there is no progress meter.
 
-    This needs curl 7.68 or later. If curl is not installed, the exit status is 127.
+    This requires curl 7.68 or later. If curl is not installed, the exit status is 127.
 
     \b
     Examples:

@@ -34,30 +34,32 @@ _INDENT: Final = " " * 9
 
 
 @click.command(cls=Command)
-@click.option("--production", is_flag=True, help="Also list what the cluster lacks for production use.")
+@click.option("--production", is_flag=True, help="Also check production readiness.")
 @connected
 async def doctor(channel: Channel, production: bool = False) -> int:
     """Check the cluster for problems and suggest fixes.
 
-    Checks members, standbys, leader, versions, alarms, the quotas of the database, of prefixes and of users, clocks,
-    certificates, disk latency and automatic backups, whether each member can commit a request and reach each other
-    member, and whether all members have the same data and the same encryption key. A member restores the newest backup
-    as a test, for which doctor waits up to 30 seconds. The exit status is 1 if there is a problem, and 0 if there are
-    only warnings. A line that begins with "ok" covers only what was checked, and says if members were left out.
+    Checks members, standbys, the leader, versions, alarms, quotas (database, prefix and user), clock skew,
+    certificates, disk latency and automatic backups. Also checks that each member can commit a request and reach the
+    other members, and that all members have the same data and encryption key. One member runs a test restore of the
+    latest backup, and doctor waits up to 30 seconds for it. The exit status is 1 if there is a problem, and 0 if there
+    are only warnings. A line that begins with "ok" covers only what was checked, and mentions any members that were
+    skipped.
 
     Each member opens a new connection to each peer URL of the other members. It is a problem if a member cannot be
-    reached, and a warning if only one of several URLs fails or one end is a replica. Members of etcd cannot make this
-    test, so doctor reports whether their metrics show open connections.
+    reached, and a warning if only one of several URLs fails or one end is a replica. etcd members cannot run this test,
+    so doctor reports whether their metrics show open connections.
 
     Only the IDs of the encryption keys are compared. Different keys are a problem, but only a warning if one member has
-    all of them, as during a change of the key.
+    all of them, as happens during key rotation.
 
-    With authentication, doctor needs a user, and the role root for the test of the backup. That test goes on if doctor
-    stops waiting. If the last one took over 30 seconds and ended within the last hour, doctor shows its result and age.
+    With authentication, doctor requires a user, and the test restore requires the role root. The test restore continues
+    if doctor stops waiting. If the last one took over 30 seconds and finished within the last hour, doctor shows its
+    result and age.
 
     With --production, it is also a problem if one of these is missing: automatic backups, compaction, users,
-    encryption, a third member or a standby, and certificates that are renewed. The test of the backup is always a
-    new one, and doctor waits up to an hour for its end.
+    encryption, a third member or a standby, and certificate renewal. A new test restore is always run, and doctor waits
+    up to an hour for it to finish.
     """
     findings = await diagnose(channel, production=production)
     show(None, _finding_lines(findings), [each.fields for each in findings])

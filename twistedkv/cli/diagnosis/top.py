@@ -94,7 +94,7 @@ class Activity:
 @separator_option
 @click.option("--interval", "interval_s", type=Duration(), default="1s", show_default=True, help="Update interval.")
 @click.option("--count", type=click.IntRange(min=1), help="Exit after this number of updates.")
-@click.option("--users", is_flag=True, help="Show what each user uses of the member, against its limits.")
+@click.option("--users", is_flag=True, help="Show each user's usage and limits on the member.")
 @connected
 async def top(
     channel: Channel, prefix: str, depth: int, separator: str, interval_s: float, count: int | None, users: bool = False
@@ -104,7 +104,7 @@ async def top(
     Watches all keys that start with PREFIX, and groups them by their first levels.
 
     With --users, it shows the requests, watches and leases of each user at the first member of --endpoints that
-    responds. The rates are averages of the last seconds.
+    responds. Rates are averaged over the last few seconds.
 
     \b
     Examples:

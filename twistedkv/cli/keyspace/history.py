@@ -41,8 +41,8 @@ def history(key: str, with_changes: bool, full: bool) -> None:
     """Show the revisions of a key, newest first.
 
     Shows the time of each revision, if the server has recorded it, and the beginning of the value. In a terminal and in
-    JSON, it names the author if a member's audit log knows it. Compacted revisions are not available. With "-w json",
-    values are complete, and the oldest revision comes first.
+    JSON, it also shows the author if a member's audit log has recorded one. Compacted revisions are not available. With
+    "-w json", values are complete, and the oldest revision comes first.
 
     \b
     Examples:

@@ -68,7 +68,8 @@ def make_mirror(
     Copies all keys to DESTINATION, and then each change. With --rev, copies only the changes from that revision on.
     Prints the number of copied changes every 30 seconds. Other keys at the destination are kept.
 
-    Leases are not copied, as with etcdctl. A key that expires is deleted at the destination only while this runs.
+    Leases are not copied, as with etcdctl. A key that expires is deleted at the destination only while the mirror is
+    running.
     """
     if dest_prefix and no_dest_prefix:
         text = "`--dest-prefix` and `--no-dest-prefix` cannot be set at the same time, choose one"

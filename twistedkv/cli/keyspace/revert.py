@@ -41,7 +41,7 @@ _BACKUPS: Final = "older values are only in backups, from which `tkv snapshot re
 @click.option(
     "--with-leases/--without-leases",
     default=None,
-    help="Restore deleted keys whose lease has ended as keys without a lease, or skip them.",
+    help="Restore deleted keys whose lease has expired as permanent keys, or skip them.",
 )
 @live_leases_option
 @show_all_option
@@ -57,16 +57,16 @@ async def revert(
     live_leases: bool,
     show_all: bool,
 ) -> Status:
-    """Restore the values of a past time or revision.
+    """Revert keys to an earlier time or revision.
 
     Shows what would change, and asks for confirmation. Then changes all keys in one transaction, or none if any of them
     has changed in the meantime. Keys that were created since then are deleted. If the server does not allow that many
-    changes at once, 128 by default, the command says so and uses several transactions.
+    changes at once, 128 by default, the command reports that and uses several transactions.
 
-    Keys with a live lease, such as locks, are skipped, and so are deleted keys whose lease has ended. The exit status
+    Keys with a live lease, such as locks, are skipped, and so are deleted keys whose lease has expired. The exit status
     is then 1, unless you pass --without-leases.
 
-    The preview does not hide secrets. In a pipe or a file, it has all changes.
+    The preview does not hide secrets. When written to a pipe or a file, it lists all changes.
 
     \b
     Examples:

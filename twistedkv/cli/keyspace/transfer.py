@@ -48,7 +48,7 @@ _BATCH_KEYS: Final = 2000  # that are read from a file at a time
 @click.command(cls=Command)
 @click.argument("prefix", default="")
 @click.option("-o", "--output", metavar="FILE", default=STREAM, help="Output file; appears only when it is complete.")
-@click.option("--yaml/--json", "as_yaml", default=None, help="Write YAML or JSON. [default: by the file's name]")
+@click.option("--yaml/--json", "as_yaml", default=None, help="Write YAML or JSON. [default: from the file name]")
 @revision_option
 @click.option("--at", "time", metavar="TIME", help='Export the data as of this time, such as "1 hour ago".')
 def export(prefix: str, output: str, as_yaml: bool | None, revision: int, time: str | None) -> None:
@@ -153,7 +153,7 @@ class _Importing(Wording):
 @dry_run_option
 @click.option("--from", "old", default="", metavar="PREFIX", help="Import only keys that start with this prefix.")
 @click.option("--to", "new", metavar="PREFIX", help="Replace the prefix of --from with this prefix, or add it.")
-@click.option("--prune", is_flag=True, help="Delete the keys below --to or --from that the file does not have.")
+@click.option("--prune", is_flag=True, help="Delete the keys below --to or --from that are not in the file.")
 @click.option(
     "--with-leases/--without-leases",
     default=None,
@@ -172,11 +172,11 @@ def import_(file: str, old: str, new: str | None, prune: bool, nested: str | Non
 
     Reads the output of `tkv export`, `etcdctl get -w json` and `consul kv export`, or settings with names and
     values. Shows what would change, and asks before importing. If the file is invalid, nothing is imported. The import
-    stops if somebody changes one of its keys in the meantime. To resume it, repeat the command.
+    stops if someone changes one of its keys in the meantime. To resume it, repeat the command.
 
-    Stored keys that the file lacks, such as a former item of a list, are kept unless you add --prune. A warning names
-    those below --to or --from, or else those in the file's folders. Keys with a lease do not count. --prune refuses a
-    file that has none of the folder's keys.
+    Existing keys that are not in the file, such as an item that was removed from a list, are kept unless you add
+    --prune. A warning lists such keys below --to or --from, or otherwise below the prefixes in the file. Keys with a
+    lease are ignored. --prune rejects a file that contains none of the existing keys below the prefix.
 
     Keys that had a lease in the export, and existing keys with a live lease, are skipped. The exit status is then 1,
     unless you pass --without-leases.

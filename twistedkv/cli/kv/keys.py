@@ -127,8 +127,8 @@ def get(
 
     A range starts at KEY and ends before RANGE_END.
 
-    TIME may be like "2 days ago", 90m, 14:00, "yesterday 14:00", or 2026-12-17T14:00. A time without a zone is local
-    time.
+    TIME can be, for example, "2 days ago", 90m, 14:00, "yesterday 14:00", or 2026-12-17T14:00. A time without a zone is
+    local time.
 
     \b
     Examples:

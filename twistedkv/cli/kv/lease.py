@@ -24,7 +24,7 @@ _REFUSED: Final = Status.BAD_CONNECTION  # the status that etcdctl's lease comma
 
 @click.group(cls=Group)
 def lease() -> None:
-    """Create, renew and revoke leases. When a lease ends, the keys attached to it are deleted.
+    """Create, renew and revoke leases. When a lease expires or is revoked, its keys are deleted.
 
     \b
     Examples:
@@ -91,7 +91,7 @@ def list_leases() -> None:
 @exact_arguments("ID", "lease keep-alive command needs lease ID as argument")
 @click.option("--once", is_flag=True, help="Renew the lease once, and exit.")
 def keep_alive(text: str, once: bool) -> None:
-    """Renew a lease until it ends or you press Ctrl-C."""
+    """Renew a lease until it is revoked or you press Ctrl-C."""
     lease_id = _parse_lease_id(text)
 
     async def renew(channel: Channel) -> None:

@@ -69,11 +69,12 @@ member.add_command(invite_member)
 def add(arguments: tuple[str, ...], peer_urls: str, learner: bool, replica: bool, yes: bool = False) -> None:
     """Add a member and print its startup settings.
 
-    In a cluster with its own CA, standard error also has the command that starts the member on an empty machine, as
-    from `member invite`.
+    In a cluster with its own CA, it also prints to standard error the command that starts the member on a new machine,
+    like `member invite`.
 
-    A single member has no quorum from the moment a second one is added until that runs. So with its own CA, it adds a
-    learner, which gets its vote when it has caught up. Otherwise the command warns, and asks on a terminal.
+    A single-member cluster has no quorum between adding a second voting member and starting it. A cluster with its own
+    CA therefore adds a learner, which is promoted when it has caught up. Otherwise the command prints a warning and, in
+    a terminal, asks for confirmation.
     """
     if not arguments:
         raise CommandError("member name not provided", Status.BAD_ARGUMENTS)
@@ -142,7 +143,7 @@ def _has_name(members: Sequence[pb.Member], name: str) -> bool:
 @member.command("settings", example="member settings m4")
 @exact_arguments("NAME", "member name not provided")
 @_peer_urls_option
-@click.option("--replica", is_flag=True, help="The member is to be a replica.")
+@click.option("--replica", is_flag=True, help="Print the settings for a replica.")
 @connected
 async def show_settings(channel: Channel, name: str, peer_urls: str, replica: bool) -> None:
     """Reprint the startup settings of a newly added member.
@@ -203,7 +204,7 @@ async def promote(channel: Channel, text: str) -> None:
 @member.command(example="member replace m3 m4 --peer-urls=https://10.0.0.4:2380")
 @click.argument("arguments", nargs=-1, metavar="OLD [NEW]")
 @click.option(
-    "--peer-urls", default="", metavar="URLS", help="Peer URLs of the new member.  [default: those of the old one]"
+    "--peer-urls", default="", metavar="URLS", help="Peer URLs of the new member.  [default: those of the old member]"
 )
 @click.option(
     "--timeout",
@@ -211,13 +212,13 @@ async def promote(channel: Channel, text: str) -> None:
     type=Duration(),
     default="1h",
     show_default=True,
-    help="Time limit for the new member to start and catch up.",
+    help="Timeout for the new member to start and catch up.",
 )
 def replace(arguments: tuple[str, ...], peer_urls: str, timeout_s: float) -> None:
     """Replace a member, specified by ID or name, with a new one.
 
     Adds the new member as a learner, and prints its startup settings and, in a cluster with its own CA, the command
-    that starts it on an empty machine. When the learner has caught up, promotes it and removes the old member. Stops if
+    that starts it on a new machine. When the learner has caught up, promotes it and removes the old member. Stops if
     the cluster could lose its quorum.
 
     A member that is down is removed first. The new member may then have the same name and peer URLs, which is the

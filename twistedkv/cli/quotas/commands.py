@@ -46,8 +46,8 @@ class _Limit(NamedTuple):
 
 
 _LIMITS: Final = {
-    "size_bytes": _Limit("--bytes", "SIZE", parse_size, "", "", "Size of the prefix's keys and values."),
-    "keys": _Limit("--keys", "COUNT", parse_count, "key", "keys", "Keys of the prefix."),
+    "size_bytes": _Limit("--bytes", "SIZE", parse_size, "", "", "Total size of the prefix's keys and values."),
+    "keys": _Limit("--keys", "COUNT", parse_count, "key", "keys", "Number of keys with the prefix."),
     "writes": _Limit("--writes", "RATE", parse_rate, "write/s", "writes/s", "Writes per second, at each member."),
     "reads": _Limit("--reads", "RATE", parse_rate, "read/s", "reads/s", "Reads per second, at each member."),
     "watches": _Limit("--watches", "COUNT", parse_count, "watch", "watches", "Open watches, at each member."),
@@ -88,9 +88,11 @@ def _subject_options(complete_prefix: _Completer, complete_user: _Completer) -> 
         multiple=True,  # so that a second one, which is meant for the login, does not replace the first
         metavar="NAME",
         shell_complete=complete_user,
-        help="User whose quota this is. To log in, put --user before `quota`.",
+        help="User that the quota applies to. To log in, put --user before `quota`.",
     )
-    default = click.option("--every-user", is_flag=True, help="The default, for the limits that a user's quota lacks.")
+    default = click.option(
+        "--every-user", is_flag=True, help="Select the default quota, for limits that a user's own quota does not set."
+    )
     # The commands for keys need --prefix, so people type it here, too.
     habit = click.option("--prefix", is_flag=True, hidden=True, expose_value=False)
     return lambda command: prefix(user(default(habit(command))))
@@ -117,18 +119,19 @@ def quota() -> None:
 @quota.command("set")
 @_subject_options(complete_key, _complete_user)
 @_limit_options
-@click.option("--warn/--enforce", default=None, help="Only count and log what exceeds a limit, or refuse it again.")
+@click.option("--warn/--enforce", default=None, help="Only count and log requests over a limit, or reject them.")
 def set_(arguments: Sequence[str], users: Sequence[str], every_user: bool, warn: bool | None, **amounts: Any) -> None:
     """Set limits of a prefix, of a user, or of every user.
 
-    A prefix can have --bytes and --keys, and users can have the other limits. Limits that you do not name stay as they
-    are. An amount such as 100MB, 1.5GiB, 10k or 10,000 sets a limit, 0 allows nothing, and "none" lifts the limit.
+    A prefix can have --bytes and --keys, and users can have the other limits. Limits that you do not specify are
+    unchanged. An amount such as 100MB, 1.5GiB, 10k or 10,000 sets a limit, 0 allows nothing, and "none" removes the
+    limit.
 
-    PREFIX is taken literally, as in `get --prefix`. Users with the role root are exempt from the limits of users, but
-    not from those of prefixes. --bytes counts the current keys and values, without their history.
+    PREFIX is taken literally, as in `get --prefix`. Users with the role root are exempt from user limits, but not from
+    prefix limits. --bytes counts the current keys and values, without their history.
 
-    A user may make one second's requests at once. Keepalives, lease revocations, logins, unlocking, resigning, and
-    deleting a single key that has a lease are never refused. Deleting a user removes its quota.
+    A user can send a burst of up to one second's worth of requests. Keepalives, lease revocations, logins, unlocking,
+    resigning, and deleting a single key that has a lease are never rejected. Deleting a user removes its quota.
 
     \b
     Examples:
@@ -184,12 +187,12 @@ def remove(arguments: Sequence[str], users: Sequence[str], every_user: bool) -> 
 
 @quota.command("list", example="quota list")
 def list_quotas() -> None:
-    """Show each limit, and how much of it is used.
+    """Show each limit and its current usage.
 
-    Each member counts requests and watches by itself, so the list shows the member where they are highest. Without the
-    role root, you see your own limits, and those of the prefixes in which you may read.
+    Each member counts requests and watches separately, so the list shows the member with the highest usage. Without the
+    role root, you see only your own limits and those of the prefixes that you can read.
 
-    The refusals in a quota's first row are those of all its limits, since the members started.
+    A quota's first row shows the requests rejected by any of its limits since the members started.
     """
     show_report(run_connected(read_quotas))
 

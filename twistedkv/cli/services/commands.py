@@ -13,4 +13,4 @@ from twistedkv.cli.services.serve import serve
 
 @click.group(cls=Group, commands=[register, list_instances, disable, enable, serve])
 def service() -> None:
-    """Register services, and find them by DNS or HTTP."""
+    """Register services, and discover them over DNS or HTTP."""

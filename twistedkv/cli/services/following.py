@@ -46,7 +46,7 @@ settle_option = click.option(
     type=Wait(),
     default="250ms",
     show_default=True,
-    help="Time without changes to wait for.",
+    help="Wait until there have been no changes for this long.",
 )
 stop_timeout_option = click.option(
     "--stop-timeout",
@@ -54,7 +54,7 @@ stop_timeout_option = click.option(
     type=Wait(),
     default="30s",
     show_default=True,
-    help="How long the program may take to end before it is killed.",
+    help="Time to wait for the program to exit before killing it.",
 )
 
 

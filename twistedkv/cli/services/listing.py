@@ -44,18 +44,18 @@ def reading_instances(name: str = "") -> Iterator[None]:
 
 @click.command("list", cls=Command, example="service list web")
 @click.argument("name", default="", callback=service_name)
-@click.option("--tag", "tags", multiple=True, metavar="TAG", help="Only the instances with this tag. Can be repeated.")
+@click.option("--tag", "tags", multiple=True, metavar="TAG", help="List only instances with this tag. Can be repeated.")
 @click.option(
     "--state",
     type=click.Choice([_ANY, *(each.value for each in State)], case_sensitive=False),
-    help="Only the instances in this state. By default, a table has any, and JSON has the passing ones.",
+    help="List only instances in this state. The default is any for a table, and passing for JSON.",
 )
 @connected
 async def list_instances(channel: Channel, name: str, tags: Sequence[str], state: str | None) -> None:
-    """List the instances of all services, or of one, and how they are doing.
+    """List service instances and their health.
 
-    The state is passing, failing, maintenance or leaving. An instance that is not passing is shown with the time since
-    then, and with its check's last output or the reason for the maintenance.
+    The state is passing, failing, maintenance or leaving. For an instance that is not passing, the list shows how long
+    it has been in that state, and the last check output or the maintenance reason.
     """
     log_to_terminal()
 

@@ -47,14 +47,14 @@ _addresses_argument = click.argument("addresses", metavar="ADDRESS...", nargs=-1
 @click.command(cls=Command, example="service disable web 10.0.0.5:8080 --reason 'new disk'")
 @_name_argument
 @_addresses_argument
-@click.option("--reason", default="", metavar="TEXT", help="Shown beside the instance.")
+@click.option("--reason", default="", metavar="TEXT", help="Reason to show next to the instance.")
 @connected
 async def disable(channel: Channel, name: str, addresses: Sequence[str], reason: str) -> None:
-    """Take instances out for maintenance, from any machine.
+    """Put instances into maintenance, from any machine.
 
-    They get no requests until they are enabled, even if they restart. Their programs and checks go on. An ADDRESS
-    without a port means all instances of the service on that host. The command waits up to five seconds for the
-    instances to react, and then prints their states.
+    The instances receive no requests until they are enabled, even if they restart. Their programs and checks keep
+    running. An ADDRESS without a port means all instances of the service on that host. The command waits up to five
+    seconds for the instances to react, and then prints their states.
     """
     if len(reason) > MAX_REASON_LENGTH:
         raise CommandError(f"a reason can have {MAX_REASON_LENGTH} characters", ExitStatus.BAD_ARGUMENTS)
@@ -76,7 +76,7 @@ async def disable(channel: Channel, name: str, addresses: Sequence[str], reason:
 @_addresses_argument
 @connected
 async def enable(channel: Channel, name: str, addresses: Sequence[str]) -> None:
-    """End the maintenance of instances. They get requests again if their checks pass."""
+    """Take instances out of maintenance. They receive requests again if their checks pass."""
     chosen = await _chosen(channel, name, addresses)
     for status in chosen:
         await end_maintenance(channel, status.instance)

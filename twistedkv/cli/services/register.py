@@ -33,10 +33,10 @@ _INSTANCE_FLAGS: Final = ("--tag", "--meta", "--weight", "--check")  # and all t
     cls=Command, example="service register web 10.0.0.5:8080 --check http://127.0.0.1:8080/health -- ./server"
 )
 @click.argument("words", nargs=-1, metavar="[NAME ADDRESS] [-- PROGRAM...]")
-@click.option("--file", metavar="FILE", help="Register the instances in this YAML file instead, and follow it.")
-@click.option("--tag", "tags", multiple=True, metavar="TAG", help="A label of the instance. Can be repeated.")
+@click.option("--file", metavar="FILE", help="Register the instances in this YAML file, and reload it on changes.")
+@click.option("--tag", "tags", multiple=True, metavar="TAG", help="Tag of the instance. Can be repeated.")
 @click.option("--meta", multiple=True, metavar="NAME=VALUE", help="Metadata of the instance. Can be repeated.")
-@click.option("--weight", type=int, default=1, show_default=True, help="Its share of the requests.")
+@click.option("--weight", type=int, default=1, show_default=True, help="Relative share of the requests.")
 @click.option(
     "--check",
     "checks",
@@ -44,43 +44,54 @@ _INSTANCE_FLAGS: Final = ("--tag", "--meta", "--weight", "--check")  # and all t
     metavar="URL|COMMAND",
     help="An http(s)://, tcp:// or grpc(s):// URL, or a shell command. Can be repeated; all must pass.",
 )
-@click.option("--check-interval", type=Duration(), default="1s", show_default=True, help="Time between two checks.")
+@click.option("--check-interval", type=Duration(), default="1s", show_default=True, help="Interval between checks.")
 @click.option(
     "--check-timeout",
     type=Duration(),
     default="1s",
     show_default=True,
-    help="Time limit of a check. A command's process group is then killed.",
+    help="Timeout for a check. A command's process group is then killed.",
 )
-@click.option("--check-failures", type=int, default=2, show_default=True, help="Failures in a row that count.")
+@click.option(
+    "--check-failures", type=int, default=2, show_default=True, help="Consecutive failures before a check is failing."
+)
 @click.option(
     "--check-header",
     multiple=True,
     metavar="'NAME: VALUE'",
-    help="For HTTP and gRPC checks. Host is also the name that the certificate must have. Can be repeated.",
+    help="Header for HTTP and gRPC checks. Host also sets the expected certificate name. Can be repeated.",
 )
 @click.option("--check-cacert", metavar="FILE", help="CA of an https:// check, instead of the system's.")
 @click.option("--check-insecure", is_flag=True, help="Do not verify the certificate of an https:// check.")
-@click.option("--ttl", type=Wait(), default="10s", show_default=True, help="How long a killed instance stays.")
-@click.option("--drain", type=Wait(), default="2s", show_default=True, help="Time from leaving to the signal.")
+@click.option(
+    "--ttl", type=Wait(), default="10s", show_default=True, help="Time until a killed instance is deregistered."
+)
+@click.option(
+    "--drain",
+    type=Wait(),
+    default="2s",
+    show_default=True,
+    help="Delay between deregistering and signalling the program.",
+)
 @stop_timeout_option
 @signal_group_option
 def register(words: Sequence[str], file: str | None, signals_group: bool, **options: Any) -> None:
     """Keep an instance registered while PROGRAM runs and the check passes.
 
-    NAME has lower-case letters, digits, _ and -. ADDRESS is the host and port by which others reach the instance.
-    Without a check, it is registered at once, possibly before the program listens. Without PROGRAM, this runs until it
-    is stopped.
+    NAME can contain lower-case letters, digits, _ and -. ADDRESS is the host and port at which clients reach the
+    instance. Without a check, the instance is registered immediately, possibly before the program is listening. Without
+    PROGRAM, the command runs until it is stopped.
 
-    On SIGTERM, SIGINT or SIGQUIT, the instance leaves first, so that no new requests are sent to it, and then the
-    program gets that signal. A second signal ends the drain early. Ctrl-C in a terminal reaches the program at once,
-    and SIGTERM follows after the drain. Other signals and the exit status are passed on.
+    On SIGTERM, SIGINT or SIGQUIT, the instance is deregistered first, so that it receives no new requests, and the
+    signal is then forwarded to the program. A second signal ends the drain period early. Ctrl-C in a terminal reaches
+    the program immediately, and SIGTERM follows after the drain period. Other signals are forwarded, and tkv exits with
+    the program's status.
 
-    If a second tkv registers the same name and address, it takes over once its checks pass. The first one takes the
-    instance back when the second one ends.
+    If a second tkv registers the same name and address, it takes over once its checks pass. The first one takes over
+    again when the second one exits.
 
-    With --file, one process registers many instances; `tkv help services` has all fields. It reads the file again when
-    that changes, and on SIGHUP. If the file becomes missing, empty or invalid, the instances stay as they are.
+    With --file, one process registers many instances; `tkv help services` lists all fields. The file is reloaded when
+    it changes, and on SIGHUP. If it is then missing, empty or invalid, the instances are unchanged.
 
     \b
       services:

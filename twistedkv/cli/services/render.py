@@ -41,12 +41,13 @@ def _octal(_: click.Context, __: click.Parameter, text: str | None) -> int | Non
 @click.argument("template", type=click.Path(exists=True, dir_okay=False, path_type=Path))
 @click.argument("output", type=click.Path(dir_okay=False, allow_dash=True))
 @program_argument
-@click.option("--watch", is_flag=True, help="Write the file again when keys or the template change, and at SIGHUP.")
+@click.option("--watch", is_flag=True, help="Render again when keys or the template change, and on SIGHUP.")
 @click.option(
     "--check",
     default="",
     metavar="COMMAND",
-    help="A shell command that must accept the new file. With {} for its name, it runs before the file is replaced.",
+    help="Shell command that validates the new file. If it contains {} for the file name, it runs before the file is "
+    "replaced.",
 )
 @click.option(
     "--mode",
@@ -56,7 +57,12 @@ def _octal(_: click.Context, __: click.Parameter, text: str | None) -> int | Non
 )
 @settle_option
 @click.option(
-    "--timeout", "timeout_s", type=Wait(), default="30s", show_default=True, help="Time limit of check and reload."
+    "--timeout",
+    "timeout_s",
+    type=Wait(),
+    default="30s",
+    show_default=True,
+    help="Timeout for the check and the program.",
 )
 @connected
 async def render_command(
@@ -70,21 +76,23 @@ async def render_command(
     mode: int | None,
     **times: float,
 ) -> None:
-    """Write a file from a template, and keep it current.
+    """Render a template to a file, and keep it up to date.
 
     The file is replaced only if it differs, and PROGRAM then runs. If the template, the check or the program fails, the
-    old file stays or comes back. A first file stays even if the program fails. If tkv is killed before the program has
-    run, its next start runs it. OUTPUT - is standard output.
+    old file is kept or restored. If there was no old file, the new one is kept even if the program fails. If tkv is
+    killed before the program has run, it runs the program at its next start. If OUTPUT is "-", the result goes to
+    standard output.
 
-    The template is in Jinja2, and can call key(NAME, DEFAULT), keys(PREFIX), service(NAME, TAG) and services(), which
+    The template uses Jinja2, and can call key(NAME, DEFAULT), keys(PREFIX), service(NAME, TAG) and services(), which
     all see the same revision, env(NAME, DEFAULT), and the filters json, yaml, shell, base64, from_json and from_base64.
     It can include files from its directory. Errors show *** instead of values.
 
-    A line that has only {% ... %} tags and comments vanishes, except for {% raw %}. A line with text keeps its line
-    end, unless -%} removes it. A line that begins with a tag and ends with text loses its indentation, unless the tag
-    begins with {%+. Jinja2 takes {# for a comment, so put a shell's ${#list} between {% raw %} and {% endraw %}.
+    A line that has only {% ... %} tags and comments is removed, except for {% raw %}. A line with text keeps its
+    newline, unless -%} removes it. A line that begins with a tag and ends with text loses its indentation, unless the
+    tag begins with {%+. Jinja2 treats {# as the start of a comment, so put a shell's ${#list} between {% raw %} and {%
+    endraw %}.
 
-    These templates write a binary file, from a key in Base64, and from a key with the bytes themselves:
+    These templates write a binary file, from a Base64 value and from a raw binary value:
 
     \b
       {{ key("keystore") | from_base64 -}}

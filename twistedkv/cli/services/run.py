@@ -151,14 +151,21 @@ def _action(_: click.Context, __: click.Parameter, text: str | None) -> str | si
 @click.command(cls=Command, example="run --env settings/shop/ --on-change restart -- ./server")
 @program_argument
 @click.option(
-    "--env", "prefixes", required=True, multiple=True, metavar="PREFIX", help="Can be repeated; later ones override."
+    "--env",
+    "prefixes",
+    required=True,
+    multiple=True,
+    metavar="PREFIX",
+    help="Prefix of the keys. Can be repeated; later ones override.",
 )
-@click.option("--on-change", metavar="restart|SIGNAL", callback=_action, help="What to do when the variables change.")
-@click.option("--allow", multiple=True, metavar="NAME", help="Let a key set this variable, such as PATH.")
+@click.option("--on-change", metavar="restart|SIGNAL", callback=_action, help="What to do when the keys change.")
+@click.option(
+    "--allow", multiple=True, metavar="NAME", help="Allow a key to set this environment variable, such as PATH."
+)
 @click.option(
     "--restart-group",
     metavar="NAME",
-    help="Instances with the same name restart one after the other. By default, the first prefix.",
+    help="Instances with the same name restart one at a time. By default, the first prefix.",
 )
 @click.option(
     "--restart-pause",
@@ -191,18 +198,20 @@ def run(
 ) -> None:
     """Run a program with keys as its environment variables.
 
-    Below the prefix settings/shop/, the key settings/shop/db/pool-size becomes DB_POOL_SIZE. A prefix that ends in a
-    letter or digit gets a /. If no server answers at the start, the program is not started. Signals and the exit status
-    are passed on. The signal of --on-change does not change the variables of a running program; it is for one that
-    reads the keys itself. An invalid change is reported, and the program goes on as it is.
+    Below the prefix settings/shop/, the key settings/shop/db/pool-size becomes DB_POOL_SIZE. A / is appended to a
+    prefix that ends in a letter or digit. If no server responds at startup, the program is not started. Signals are
+    forwarded, and tkv exits with the program's status. A signal sent by --on-change does not update the environment of
+    the running program; use it for programs that read the keys themselves. An invalid change is reported, and the
+    program keeps running unchanged.
 
-    With --on-change restart, instances restart one after the other, on any number of machines. If the program fails
-    with the new variables, or is not ready in time, it gets the previous ones back until the next change, and the next
-    instance tries. If it fails with those too, tkv exits with its status.
+    With --on-change restart, instances restart one at a time (a rolling restart), across any number of machines. If the
+    program fails with the new environment, or is not ready in time, it is rolled back to the previous environment until
+    the next change, and the next instance tries. If it also fails after the rollback, tkv exits with its status.
 
-    The instances take turns by the lock service-restarts/GROUP. If the tkv that has it is killed or cut off, the next
-    one goes on after 10 seconds. An instance that may not write there, or has had no cluster for 5 minutes, restarts
-    without the lock after a random time of up to six times --restart-pause, so restarts can overlap.
+    The instances coordinate through the lock service-restarts/GROUP. If the tkv that holds it is killed or
+    disconnected, the next one continues after 10 seconds. An instance that cannot write to that prefix, or has been
+    unable to reach the cluster for 5 minutes, restarts without the lock after a random delay of up to six times
+    --restart-pause, so restarts can overlap.
     """
     if not program or "" in prefixes:
         raise CommandError("specify a prefix and a program: run --env PREFIX -- PROGRAM", Status.BAD_ARGUMENTS)

@@ -40,29 +40,29 @@ def _listen_address(_: click.Context, __: click.Parameter, text: str | None) -> 
 
 
 @click.command(cls=Command, example="service serve --dns 127.0.0.1:8600 --http 127.0.0.1:8500")
-@click.option("--dns", metavar="IP:PORT", callback=_listen_address, help="Answer DNS queries here, by UDP and TCP.")
-@click.option("--http", metavar="IP:PORT", callback=_listen_address, help="Serve JSON and Consul's API here.")
+@click.option("--dns", metavar="IP:PORT", callback=_listen_address, help="Address for DNS, over UDP and TCP.")
+@click.option("--http", metavar="IP:PORT", callback=_listen_address, help="Address for the JSON and Consul APIs.")
 @click.option("--domain", default="service.internal", show_default=True, help="The domain of the services in DNS.")
 @datacenter_option
 @connected
 async def serve(
     channel: Channel, dns: tuple[str, int] | None, http: tuple[str, int] | None, domain: str, datacenter: str
 ) -> None:
-    """Answer questions about services, by DNS and HTTP.
+    """Serve service discovery over DNS and HTTP.
 
-    The answers come from memory, and stay as they were while the cluster is down. Anybody who can reach the addresses
-    can read all services. Until the services have been read once, the answers are SERVFAIL and 503, so that clients
-    keep what they know. `tkv help services` lists the names and paths.
+    Responses are served from memory, and reflect the last known state while the cluster is down. Anyone who can reach
+    the addresses can read all services. Until the services have been loaded, the responses are SERVFAIL and 503, so
+    that clients keep their cached results. `tkv help services` lists the names and paths.
 
-    Give --dns a single address: with 0.0.0.0, an answer by UDP can come from the wrong one, and is then dropped. Such
-    an answer is as large as the client allows, but at most 1,232 bytes for a client with a public address.
+    Give --dns a single address: with 0.0.0.0, a UDP response can be sent from the wrong address, and is then dropped. A
+    UDP response is as large as the client allows, but at most 1,232 bytes for a client with a public address.
 
     Instances that are registered by host name are looked up with this machine's resolver. A service with one such host
     gets a CNAME and the host's addresses, and one with several hosts gets the addresses of all. Ask for their SRV
     records as _db._tcp.service.internal, because a resolver may follow the CNAME of db.service.internal.
 
-    On loopback, a browser must use localhost or an IP address, or it gets 421. That keeps foreign pages from reading
-    the services by DNS rebinding. A reverse proxy for browsers has to send such a Host, too.
+    On loopback, a browser must use localhost or an IP address, or it gets 421. This prevents other websites from
+    reading the services through DNS rebinding. A reverse proxy for browsers must also send such a Host header.
     """
     # twisted.names is slow to import.
     from twistedkv.cli.services.dns.hosts import look_up_in_thread

@@ -61,7 +61,7 @@ def _review(verb: str, skipped: SkippedKeys, without_leases: bool, **chosen: Any
 
 @click.group(cls=Group)
 def v2() -> None:
-    """Copy keys of the old v2 API to v3 keys and back.
+    """Copy keys between the legacy v2 API and v3.
 
     Works with twistedkv, and with etcd 3.5 started with --enable-v2. Keys of the two APIs are independent of each
     other.
@@ -75,7 +75,7 @@ def v2() -> None:
 async def export(channel: Channel, /, key: str, prefix: str, **chosen: Any) -> Status:
     """Copy v2 keys to v3 keys.
 
-    Copies KEY, or all keys below the directory KEY. The v2 key /a/b becomes the v3 key /a/b with the same value, like
+    Copies KEY, or all keys below the directory KEY. The v2 key /a/b becomes the v3 key /a/b with the same value, as
     with `etcdctl migrate`. A key with a TTL gets a lease for the remaining time. Users and roles are not copied.
 
     Stop the programs that change v2 keys first. Shows what would change, and asks before copying. The v2 keys are kept.

@@ -88,7 +88,7 @@ class BlockingCatalog:
 
         Args:
             index: an earlier result of :meth:`index`, or of :attr:`latest_index` without a name. If there has been a
-                change since then, the call returns at once.
+                change since then, the call returns immediately.
 
         Raises:
             TimeoutError: nothing has changed within ``timeout_s``.

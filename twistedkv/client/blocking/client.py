@@ -47,7 +47,7 @@ T = TypeVar("T")
 class BlockingClient:
     """A client for Flask, Django and scripts: ``with BlockingClient("https://10.0.0.1:2379") as kv``.
 
-    It takes the arguments of :class:`Client`, except ``reactor``. Its methods return when they are done, and Ctrl-C
+    It accepts the arguments of :class:`Client`, except ``reactor``. Its methods return when they are done, and Ctrl-C
     interrupts them. They return :class:`BlockingLock` instead of :class:`Lock`, and so on, which you use with ``with``
     and ``for`` instead of ``async with`` and ``async for``. ``scan`` returns a plain iterator.
 
@@ -58,10 +58,10 @@ class BlockingClient:
     Args:
         endpoints: URLs of the cluster's servers, also as a list or with commas; the next one is used when one fails.
             Without any, the client finds its servers as ``tkv`` does: by variables, the profile, or on this machine.
-        ca_file: the certificates of the authorities to trust, instead of the system's.
+        ca_file: the CA certificates to trust, instead of the system's.
         cert_file, key_file: the client's certificate and private key.
         user, password: the credentials for a cluster with authentication.
-        timeout_s: the time limit for each call, including all its attempts.
+        timeout_s: the timeout for each call, including retries.
         tls: Twisted's TLS options instead of the files, as for :class:`Client`.
         auto_sync: whether to fail over to the members in the member list, as for :class:`Client`.
     """
@@ -157,8 +157,8 @@ class BlockingClient:
 
         With ``ttl_s``, the key gets a lease of its own. The next write with ``ttl_s`` revokes that lease, and so does
         :meth:`delete`, in whichever process they run, unless you have attached other keys to the lease. The lease stays
-        until it expires if the key is removed or overwritten in another way, if the answer to the write is lost, or if
-        the user may not read the key.
+        until it expires if the key is removed or overwritten in another way, if the response to the write is lost, or
+        if the user may not read the key.
 
         Args:
             lease: delete the key when this lease ends.
@@ -184,9 +184,9 @@ class BlockingClient:
     def update(
         self, key: str | bytes, function: Callable[[bytes | None], str | bytes], *, ttl_s: int | timedelta | None = None
     ) -> bytes:
-        """Change a key atomically: pass its value to ``function``, write the result, and return the result.
+        """Update a key with compare-and-swap: pass its value to ``function``, write the result, and return the result.
 
-        If another client changes the key in between, the function is called again, so it should have no other effects.
+        If another client changes the key in between, the function is called again, so it should have no side effects.
         Nothing is written if the function raises an exception. Without ``ttl_s``, an unchanged value is not written
         either.
 
@@ -198,7 +198,7 @@ class BlockingClient:
 
         Raises:
             ContentionError: other clients have changed the key during each of 100 attempts. Nothing was written.
-            KVError: the write has failed, as in :meth:`put`. It is not repeated, so a change is never applied twice.
+            KVError: the write has failed, as in :meth:`put`. It is not retried, so a change is never applied twice.
         """
         thread, client = self._connect()
         ttl_s = None if ttl_s is None else checked_ttl(ttl_s)
@@ -232,7 +232,7 @@ class BlockingClient:
     def txn(
         self, when: Iterable[Compare] = (), then: Sequence[RequestOp] = (), otherwise: Sequence[RequestOp] = ()
     ) -> Outcome:
-        """Check conditions and change keys in one atomic step. :class:`Key` makes the conditions and operations.
+        """Check conditions and change keys in one atomic step. :class:`Key` builds the conditions and operations.
 
         Args:
             when: the conditions.
@@ -256,7 +256,7 @@ class BlockingClient:
     # --- history -----------------------------------------------------------------------------------------------------
 
     def times(self, revisions: Iterable[int]) -> dict[int, datetime]:
-        """Return the time of each revision, to the second. Revisions whose time is unknown are left out.
+        """Return the time of each revision, to the second. Revisions whose time is unknown are omitted.
 
         Raises:
             NoTimesError: the server does not record times, for example because it is etcd.

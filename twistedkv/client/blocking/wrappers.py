@@ -84,7 +84,7 @@ class BlockingChanges(_Block[Changes]):
 
 
 class BlockingLease(_Block[Lease]):
-    """A lease that renews itself. ``with`` grants it, and revokes it at the end of the block."""
+    """An auto-renewing lease. ``with`` grants it, and revokes it at the end of the block."""
 
     @property
     def id(self) -> int:
@@ -102,11 +102,11 @@ class BlockingLease(_Block[Lease]):
         return not self._thread.is_inherited and self._wrapped.is_alive
 
     def grant(self) -> None:
-        """Create the lease, and start to renew it."""
+        """Create the lease, and start renewing it."""
         self._thread.run(self._wrapped.grant)
 
     def revoke(self) -> None:
-        """End the lease, and delete its keys. Does nothing if it has ended."""
+        """Revoke the lease, and delete its keys. Does nothing if it is already expired or revoked."""
         self._thread.run(self._wrapped.revoke)
 
     def when_lost(self, timeout_s: float | timedelta | None = None) -> None:
@@ -146,12 +146,12 @@ class BlockingLock(_Block[Lock]):
         self._thread.run(self._wrapped.acquire, timeout_s)
 
     def release(self) -> None:
-        """Let the next client have the lock. This does nothing if the lock was lost."""
+        """Release the lock. This does nothing if the lock was lost."""
         self._thread.run(self._wrapped.release)
 
 
 class BlockingElection:
-    """An election among clients. Programs that lead for long should use :class:`BlockingLeading` instead."""
+    """An election among clients. Long-running programs should use :class:`BlockingLeading` instead."""
 
     def __init__(self, thread: LoopThread, election: Election) -> None:
         self._thread = thread
@@ -169,7 +169,7 @@ class BlockingElection:
         """Wait until this client is the leader. Other clients then see ``value``, for example its address.
 
         Raises:
-            TimeoutError: another program still leads after ``timeout_s``.
+            TimeoutError: another program is still the leader after ``timeout_s``.
             NotElectedError: the lease has expired.
         """
         self._thread.run(lambda: self._election.campaign(value), timeout_s)
@@ -183,7 +183,7 @@ class BlockingElection:
         self._thread.run(lambda: self._election.proclaim(value))
 
     def resign(self) -> None:
-        """Let the next candidate lead. This does nothing if this client has already lost the leadership."""
+        """Give up the leadership. This does nothing if this client has already lost the leadership."""
         self._thread.run(self._election.resign)
 
     def leader(self) -> KeyValue:
@@ -208,7 +208,7 @@ class BlockingLeading(_Block[Leading]):
 
     @property
     def is_leader(self) -> bool:
-        """Whether this program leads. Inside :meth:`run`, it is true only if it has led ever since ``work`` began."""
+        """Whether this program is the leader. Inside :meth:`run`, whether it has been ever since ``work`` began."""
         if self._thread.is_inherited:
             return False
         try:
@@ -240,8 +240,8 @@ class BlockingLeading(_Block[Leading]):
 
         A thread cannot be cancelled, so ``work`` has to notice when the leadership is lost: it can check
         :attr:`is_leader`, or wait with :meth:`sleep`, which then raises an exception. ``work`` is called again if the
-        leadership is lost before it has returned, or if it fails because no server answers. Any other exception ends
-        this method, too.
+        leadership is lost before it has returned, or if it fails because no server responds. Any other exception is
+        propagated.
         """
         while True:
             self.when_leader()
@@ -389,11 +389,11 @@ class BlockingMirror(Mapping[Any, bytes]):  # Any: see Mirror
         return KeysView(self)
 
     def items(self) -> ItemsView[bytes, bytes]:
-        """The keys and values at this moment."""
+        """A snapshot of the keys and values."""
         return self._current(self._timeout_s).items()
 
     def values(self) -> ValuesView[bytes]:
-        """The values at this moment."""
+        """A snapshot of the values."""
         return self._current(self._timeout_s).values()
 
     @property

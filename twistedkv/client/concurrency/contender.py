@@ -51,8 +51,8 @@ class Contender:
 
     Attributes:
         key: our key in the queue. It exists while we have the lock or leadership, or wait for it.
-        revision: a fencing token, which is greater than that of every earlier owner; 0 while this client neither owns
-            nor waits. It is the revision at which this client's key was created.
+        revision: a fencing token, which is greater than that of every earlier owner; 0 while this client is neither the
+            owner nor waiting. It is the revision at which this client's key was created.
         header: of the last response that confirmed our key.
     """
 

@@ -70,15 +70,15 @@ class Decoding(Mapping[str, V], Generic[Raw, V]):
         return f"<decoded {repr(self._raw)[1:]}"
 
     def copy(self) -> dict[str, V]:
-        """Return a dictionary of the keys and values at this moment."""
+        """Return a dictionary of the current keys and values."""
         return {name: value for key, raw in self._raw.items() for name, value in self._entry(key, raw).items()}
 
     def items(self) -> ItemsView[str, V]:
-        """The keys and values at this moment."""
+        """A snapshot of the keys and values."""
         return self.copy().items()
 
     def values(self) -> ValuesView[V]:
-        """The values at this moment."""
+        """A snapshot of the values."""
         return self.copy().values()
 
     @property
@@ -88,7 +88,7 @@ class Decoding(Mapping[str, V], Generic[Raw, V]):
 
     @property
     def is_current(self) -> bool:
-        """Whether the mirror follows the cluster; see :attr:`Mirror.is_current`."""
+        """Whether the mirror is in sync with the cluster; see :attr:`Mirror.is_current`."""
         return self._raw.is_current
 
     def _entry(self, key: bytes, value: bytes) -> dict[str, V]:

@@ -20,7 +20,7 @@ class NotElectedError(KVError):
 
 
 class NobodyElectedError(KVError):
-    """The election has no leader at the moment."""
+    """The election currently has no leader."""
 
     text = "election: no leader"  # as in etcd's client
 
@@ -36,7 +36,7 @@ class Election(Contender):
         """Wait until this client is the leader. If the call is cancelled or fails, it is no longer a candidate.
 
         Args:
-            value: what other clients see while this client leads, for example its address.
+            value: what other clients see while this client is the leader, for example its address.
 
         Raises:
             NotElectedError: the lease has expired.
@@ -55,7 +55,7 @@ class Election(Contender):
 
     @returns_deferred
     async def resign(self) -> None:
-        """Let the next candidate lead. This does nothing if this client has already lost the leadership."""
+        """Give up the leadership. This does nothing if this client has already lost the leadership."""
         await self._leave()
 
     @returns_deferred

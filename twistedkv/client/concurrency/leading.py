@@ -50,7 +50,7 @@ class Leading(LeasedTask):
 
     @property
     def is_leader(self) -> bool:
-        """Whether this program leads. It is false as soon as another may lead, even if this one was suspended."""
+        """Whether this program is the leader. False as soon as another could be, even if this one was suspended."""
         return self._election is not None and self._lease.is_alive
 
     @property
@@ -77,9 +77,9 @@ class Leading(LeasedTask):
         """Call ``work`` while this program is the leader, and return its result.
 
         If the leadership is lost, ``work`` is cancelled, and is called again when this program is the leader again. It
-        is also called again if it fails because no server answers. Any other exception ends this method, too. If this
-        method is cancelled or the block ends, ``work`` is cancelled, and the program stays the leader until ``work``
-        has ended.
+        is also called again if it fails because no server responds. Any other exception is propagated. If this method
+        is cancelled or the block ends, ``work`` is cancelled, and the program stays the leader until ``work`` has
+        ended.
         """
         in_task = runs_in_task()
         while True:

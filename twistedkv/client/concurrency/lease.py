@@ -54,14 +54,14 @@ async def keep_alive(channel: Channel, lease_id: int) -> AsyncGenerator[LeaseKee
 
 
 class Lease:
-    """A lease that renews itself. ``async with`` grants it, and revokes it at the end of the block.
+    """An auto-renewing lease. ``async with`` grants it, and revokes it at the end of the block.
 
     Changing the system clock affects neither leases nor timeouts. Time during which the machine is suspended does count
     against them.
 
     Attributes:
         id: the ID of the lease; 0 until it is granted.
-        ttl_s: how long the lease remains if this program crashes. The server may choose more than you have requested.
+        ttl_s: how long the lease remains if this program crashes. The server may grant a longer TTL than requested.
     """
 
     def __init__(self, channel: Channel, ttl_s: int) -> None:
@@ -83,7 +83,7 @@ class Lease:
 
     @returns_deferred
     async def grant(self) -> None:
-        """Create the lease, and start to renew it."""
+        """Create the lease, and start renewing it."""
         asked_s = 0.0
 
         def note_time() -> None:  # of the last attempt, because the call may wait for longer than the TTL
@@ -99,7 +99,7 @@ class Lease:
 
     @returns_deferred
     async def revoke(self) -> None:
-        """End the lease, and delete its keys. Does nothing if it has ended."""
+        """Revoke the lease, and delete its keys. Does nothing if it is already expired or revoked."""
         if self._keeping is not None:
             self._keeping.cancel()
             try:

@@ -23,8 +23,8 @@ class LockLostError(KVError):
 class Lock(Contender):
     """A lock that only one client holds at a time. ``async with`` acquires it, and releases it at the end.
 
-    Clients get the lock in the order in which they have asked for it. The lock is not reentrant. It is compatible with
-    ``tkv lock``, ``etcdctl lock`` and the locks of etcd's client libraries.
+    Clients get the lock in the order in which they requested it. The lock is not reentrant. It is compatible with ``tkv
+    lock``, ``etcdctl lock`` and the locks of etcd's client libraries.
 
     Args:
         lease: the one with ``lease_id``, if it can tell whether it is alive.
@@ -75,7 +75,7 @@ class Lock(Contender):
 
     @returns_deferred
     async def release(self) -> None:
-        """Let the next client have the lock. This does nothing if the lock was lost."""
+        """Release the lock. This does nothing if the lock was lost."""
         await self._give_up()
 
     @returns_deferred

@@ -39,15 +39,15 @@ class Mirror(PersistentTask, Mapping[Any, bytes]):
     the block, the mirror keeps its last values.
 
     Args:
-        on_change: called for each change after the mapping has it. Calls of an ``async`` function do not overlap.
+        on_change: called for each change after the mapping is updated. Calls of an ``async`` function do not overlap.
 
     Attributes:
         revision: the revision of the last change that the mirror includes.
 
     Raises:
         RuntimeError: you read the mirror before its block.
-        KVError: you read the mirror while the servers refuse its requests, for example for lack of a permission, or
-            after the client was closed during the block.
+        KVError: you read the mirror while the servers reject its requests, for example because of a missing permission,
+            or after the client was closed during the block.
     """
 
     def __init__(self, channel: Channel, prefix: bytes, on_change: Callable[[Change], object] | None) -> None:
@@ -80,19 +80,19 @@ class Mirror(PersistentTask, Mapping[Any, bytes]):
         return KeysView(self)
 
     def items(self) -> ItemsView[bytes, bytes]:
-        """The keys and values at this moment."""
+        """A snapshot of the keys and values."""
         return self._current().copy().items()
 
     def values(self) -> ValuesView[bytes]:
-        """The values at this moment."""
+        """A snapshot of the values."""
         return self._current().copy().values()
 
     @property
     def is_current(self) -> bool:
-        """Whether the mirror follows the cluster. If not, it has the last known values.
+        """Whether the mirror is in sync with the cluster. If not, it holds the last known values.
 
-        This turns false at once if the connection breaks, a few seconds after the server has lost its leader, and 16
-        seconds after the network or the server has fallen silent.
+        This becomes false immediately if the connection breaks, a few seconds after the server loses its leader, and 16
+        seconds after the network or the server stops responding.
         """
         return self._watcher is not None and self._watcher.is_connected
 

@@ -69,18 +69,18 @@ class _Service:
 class Catalog(PersistentTask):
     """The instances of one service or of all, kept up to date until the end of the ``async with`` block.
 
-    During an outage it keeps the last state. Afterwards, an instance whose lease has expired meanwhile gets up to 20
-    seconds to register again before it is dropped. One that fails, was stopped or was disabled is dropped at once.
+    During an outage it keeps the last state. Afterwards, an instance whose lease expired during the outage has up to 20
+    seconds to register again before it is dropped. One that fails, was stopped or was disabled is dropped immediately.
 
     Args:
         name: follow only this service, which needs only the permissions for its keys.
         probe: to share with other catalogs of the channel.
 
     Attributes:
-        is_loaded: whether the services have been read. Before that, there seem to be none.
+        is_loaded: whether the services have been read. Until then, the catalog is empty.
 
     Raises:
-        ValueError: no service can have the name.
+        ValueError: the name is not a valid service name.
     """
 
     def __init__(self, channel: Channel, name: str = "", *, probe: Probe | None = None) -> None:
@@ -106,12 +106,12 @@ class Catalog(PersistentTask):
 
     @property
     def is_current(self) -> bool:
-        """Whether the catalog follows the cluster. If not, it has the last known state."""
+        """Whether the catalog is in sync with the cluster. If not, it holds the last known state."""
         return self._watch is not None and self._watch.is_connected and not self._contact.is_lost
 
     @property
     def age_s(self) -> float:
-        """How long ago a server last confirmed that the catalog follows it. That happens once a second."""
+        """How long ago a server last confirmed that the catalog is in sync. That happens once a second."""
         return float(self._channel.reactor.seconds() - self._contact.answered_s)
 
     @property
@@ -132,7 +132,7 @@ class Catalog(PersistentTask):
         return self._services[service].statuses() if service in self._services else ()
 
     def index(self, service: str) -> int:
-        """A number that grows with each change of a service, also when its last instance goes; 0 if it is unknown."""
+        """A number that grows with each change of a service, even the removal of its last instance; 0 if unknown."""
         if service in self._services:
             return self._services[service].index
         return self._emptied.get(service, self._forgotten_index)
@@ -148,7 +148,7 @@ class Catalog(PersistentTask):
 
         Args:
             index: an earlier result of :meth:`index`, or of :attr:`latest_index` without a name. If there has been a
-                change since then, the call returns at once.
+                change since then, the call returns immediately.
         """
         if index is not None and index != (self.index(service) if service else self._index):
             return

@@ -12,7 +12,7 @@ _NO: Final = ("0", "false", "f", "no", "n", "off")
 
 
 class SetupError(ValueError):
-    """The variables, arguments or profile do not lead to a server.
+    """The environment variables, arguments or profile do not specify a usable connection.
 
     Attributes:
         about: the kind of setting that is wrong.

@@ -20,7 +20,8 @@ class Change:
         key: the key that has changed.
         value: the new value; None if the key was deleted.
         revision: the revision of the change.
-        previous: the value before the change; None if there was none, or if the watch lacks ``previous=True``.
+        previous: the value before the change; None if there was none, or if the watch was created without
+            ``previous=True``.
     """
 
     key: bytes

@@ -51,8 +51,8 @@ class Instance:
         service: the name of the service, in lower-case letters, digits, ``_`` and ``-``.
         address: ``host:port``. The argument may also be a URL, or lack the port.
         tags: labels by which clients can select instances.
-        since: when the instance was registered; None if its key does not say.
-        meta: names with text, such as ``{"zone": "a"}``.
+        since: when the instance was registered; None if its key does not record that.
+        meta: string metadata, such as ``{"zone": "a"}``.
         weight: the instance's share of the requests, compared with the other instances of its service.
         host: the host in the address.
         port: the port in the address; None if it has none.

@@ -47,7 +47,7 @@ class State(StrEnum):
         PASSING: all its checks pass.
         FAILING: a check fails, or has not passed yet.
         MAINTENANCE: it was disabled with ``tkv service disable``.
-        LEAVING: it was stopped on purpose, and is finishing its requests.
+        LEAVING: it is shutting down gracefully, and is draining its requests.
     """
 
     PASSING = "passing"

@@ -45,7 +45,7 @@ def granted_id(lease: GrantedLease | None) -> int:
 
 
 class Field:
-    """A property of a :class:`Key`. Comparing it with ``==``, ``!=``, ``<`` or ``>`` makes a condition, not a bool."""
+    """A property of a :class:`Key`. Comparing it with ``==``, ``!=``, ``<`` or ``>`` builds a condition, not a bool."""
 
     __hash__ = None  # type: ignore[assignment]
 
@@ -73,7 +73,7 @@ class Field:
 
 
 class Key:
-    """A key in a transaction, which makes conditions and operations for :meth:`Client.txn`.
+    """A key in a transaction. Builds conditions and operations for :meth:`Client.txn`.
 
     ``Key("stock").value == "1"`` is a condition, and ``Key("stock").put("0")`` is an operation.
 

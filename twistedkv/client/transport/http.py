@@ -42,9 +42,9 @@ def http_agent(
     """Return a Twisted ``Agent`` that uses a cluster's certificates, to call the HTTP API, for example with treq.
 
     Args:
-        ca_file: the certificates of the authorities to trust, instead of the system's.
+        ca_file: the CA certificates to trust, instead of the system's.
         cert_file, key_file: the client's certificate and private key. Changed files apply to new connections.
-        timeout_s: the time limit for connecting.
+        timeout_s: the timeout for connecting.
         pool: keeps connections for later requests; by default each request has a new connection.
         reactor: the reactor; by default the installed one.
 

@@ -110,7 +110,7 @@ class KeyChanger(PeriodicTask, Collector):
     def collect(self) -> Iterator[Metric]:
         """The metrics, which only a member with encryption has."""
         yield single("twistedkv_encryption_enabled", "gauge", "Whether data is encrypted at rest.", 1)
-        text = "Whether some data still has a former encryption key, or none."
+        text = "Whether some data is unencrypted or still uses an old key."
         yield single("twistedkv_encryption_pending", "gauge", text, int(self.is_pending))
 
     # --- the keys ----------------------------------------------------------------------------------------

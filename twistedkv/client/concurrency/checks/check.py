@@ -25,21 +25,21 @@ class Check:
     """A health check for :meth:`Client.register`.
 
     A function runs in a thread unless it is ``async``. If it raises an exception, the text of the exception is stored
-    in the cluster as the check's output. A function that outlasts ``timeout_s`` is not called again until it has ended.
+    in the cluster as the check's output. A function that exceeds ``timeout_s`` is not called again until it has
+    returned.
 
     Args:
-        target: an ``http://`` or ``https://`` URL that answers a GET with 2xx or 3xx, a ``tcp://host:port`` that
-            accepts a connection, a ``grpc://host:port/service`` or ``grpcs://…`` whose health service answers SERVING,
+        target: an ``http://`` or ``https://`` URL that responds to a GET with 2xx or 3xx, a ``tcp://host:port`` that
+            accepts a connection, a ``grpc://host:port/service`` or ``grpcs://…`` whose health service returns SERVING,
             a shell command that exits with 0, or a function that returns None or a true value. Redirects on the same
             host are followed.
         interval_s: the time between two checks. After a failure, the next check comes in half that time.
         timeout_s: the time after which a check counts as failed.
-        failures: the number of failures in a row after which the program counts as failed. One success is enough to
-            come back.
+        failures: the number of consecutive failures after which the check is failing. One success makes it pass again.
         verify: whether to check the certificate of an ``https://`` or ``grpcs://`` URL, or the file of its CA.
         name: the name under which the result is shown; by default the :attr:`kind`.
-        headers: the headers of an HTTP request, or the metadata of a gRPC call. ``Host`` is also the name that TLS asks
-            for, and that the certificate must have.
+        headers: the headers of an HTTP request, or the metadata of a gRPC call. ``Host`` also sets the TLS server name,
+            which the certificate must match.
 
     Raises:
         ValueError: an argument is invalid.
