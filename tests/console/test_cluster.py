@@ -31,7 +31,7 @@ class ClusterTests(BrowserCase):
         plot.focus()
         self.page.keyboard.press("Home")
         expect(plot).to_have_attribute("aria-valuetext", re.compile(r"[\d:]{8}: m1 [\d.]+, m2 [\d.]+, m3 [\d.]+"))
-        expect(self.page.locator(".findings")).to_contain_text("all 3 voting members are up")
+        expect(self.page.locator(".findings")).to_contain_text("all 3 voting members respond")
         self.card(self.server.name).get_by_role("button", name="Make leader").click()
         self.confirm("Make leader")
         expect(summary).to_contain_text(f"{self.server.name} is the leader")

@@ -220,7 +220,7 @@ class TransferTests(FolderCase):
         self.dialog().get_by_label("File", exact=True).set_input_files(path)
         expect(self.dialog()).to_contain_text("2 unchanged")
         self.dialog().get_by_label("Source folder").fill("a/")
-        self.dialog().get_by_label("Into").fill("b")
+        self.dialog().get_by_label("Destination folder").fill("b")
         expect(self.planned).to_have_text(["b/1", "b/2"])
         self.assertEqual(self.data(), pairs)
         self.finish("Import 2 keys")

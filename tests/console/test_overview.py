@@ -199,7 +199,7 @@ class OwnServerTests(BrowserCase):
             re.compile("Latest: .* every 1 h.*(backed up|awaiting backup)")
         )
         expect(self.protection("Encryption")).to_contain_text("--encryption-key-file")
-        expect(self.protection("Certificates")).to_contain_text(re.compile("valid until .* do not renew"))
+        expect(self.protection("Certificates")).to_contain_text(re.compile("valid until .* not renewed"))
         expect(self.protection("Replicas")).to_contain_text("--replica")
         page.get_by_role("link", name="Users").click()
         self.server.kill9()

@@ -202,7 +202,7 @@ class JobTests(FolderCase):
         expect(self.dialog().get_by_role("progressbar")).to_have_attribute("value", "100")
         page.keyboard.press("Escape")
         page.route("**/job", lambda route: route.abort())
-        expect(self.notice).to_contain_text("No connection")
+        expect(self.notice).to_contain_text("Connection lost")
         job["done"] = 200
         page.unroute("**/job")
         expect(self.notice).to_contain_text("200 of 900")

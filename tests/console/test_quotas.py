@@ -33,7 +33,7 @@ class QuotaTests(BrowserCase):
         self.return_to(page)
         names = page.get_by_role("heading", level=3)
         expect(names).to_have_text(["c/", odd + r"\xff", "a/", "b/"])
-        expect(self.subject("c/").locator(".badge")).to_contain_text(["over", "warns"])
+        expect(self.subject("c/").locator(".badge")).to_contain_text(["over", "warn only"])
         expect(self.subject("c/")).to_contain_text("200 %")
         expect(self.subject("a/")).to_contain_text("1 request rejected")
         expect(self.subject("b/").get_by_role("meter", name="Keys")).to_have_attribute("aria-valuenow", "60")
