@@ -41,7 +41,7 @@ certificates:
 backup:
   claim: ""
   bucket: ""  # s3://BUCKET/PREFIX; the image needs twistedkv[s3]
-  secret: ""  # an existing Secret whose keys are variables, such as AWS_ACCESS_KEY_ID and AWS_ENDPOINT_URL
+  secret: ""  # an existing Secret with environment variables, such as AWS_ACCESS_KEY_ID and AWS_ENDPOINT_URL
   every: 1h
   keep: 24  # or a list such as 24,7d,4w
 
@@ -56,8 +56,8 @@ encryption:
 restore:
   id: ""  # a name for this restore, such as today's date. Each name works only once.
   from: ""  # s3://BUCKET/PREFIX or a mounted directory; by default, backup.bucket or backup.claim
-  at: ""  # a time such as 2026-12-17T14:00Z, in UTC if it has no zone; by default, the newest moment
-  index: 0  # an entry of the log, instead of a time
+  at: ""  # a time such as 2026-12-17T14:00Z, in UTC if it has no zone; by default, the latest point in time
+  index: 0  # a Raft log index, instead of a time
   series: ""  # needed if the backups have several histories; the first pod then exits, and its log lists them
   # Confirms that clients will need new certificates, if the backup contains no CA and the old one is lost. The new CA
   # must not be older than the restored point in time, because it could be one that the cluster has rotated out.
@@ -77,7 +77,7 @@ monitoring:
   # Rules for a PrometheusRule: --set-file monitoring.alerts=contrib/alerts.yml. They cover all clusters, so set this
   # for one release only.
   alerts: ""
-  labels: {}  # by which your Prometheus selects both
+  labels: {}  # labels by which your Prometheus selects both
 
 # Additional options for twistedkv, such as --auto-compaction-retention=1h.
 extraArgs: []
