@@ -57,7 +57,7 @@ class PreviewTests(FolderCase):
         self.grant(0x51, ["f/lock"], "held")
         self.open_folder("f/", {"f/a": "1"})
         self.choose("Delete")
-        expect(self.dialog().get_by_role("group", name="Left out")).to_contain_text("f/lock")
+        expect(self.dialog().get_by_role("group", name="Skipped")).to_contain_text("f/lock")
         expect(self.planned).to_have_text(["f/a"])
         include = self.dialog().get_by_role("checkbox")
         include.press("Space")
@@ -110,7 +110,7 @@ class PreviewTests(FolderCase):
         pairs = {"c/prod/one": "1", "c/test/one": "2", "c/test/two": "2", "c/test/two-more": "2"}
         self.open_folder("c/prod/", pairs)
         self.press("Compare")
-        self.page.get_by_label("Choose c/prod/one").check()
+        self.page.get_by_label("Select c/prod/one").check()
         self.page.get_by_label("Filter by name or value").fill("two")
         expect(self.names).to_have_text(["two", "two-more"])
         expect(self.page.locator(".table-bar")).to_contain_text("1 not shown")
@@ -119,7 +119,7 @@ class PreviewTests(FolderCase):
         self.assertEqual(self.data(), pairs | {"c/prod/one": "2"})
         buttons = self.page.locator(".table-bar").get_by_role("button", name="/")
         expect(buttons).to_have_text(["Copy all matching keys to prod/", "Copy all matching keys to test/"])
-        self.page.get_by_label("Choose c/prod/two", exact=True).check()
+        self.page.get_by_label("Select c/prod/two", exact=True).check()
         expect(buttons).to_have_text(["Copy 1 key to prod/", "Delete 1 key in test/"])
         self.put_all({"c/prod/two": "2"})
         expect(buttons).to_have_text(["Copy 0 keys to prod/", "Copy 0 keys to test/"])
@@ -161,10 +161,10 @@ class UndoTests(FolderCase):
         self.finish("Delete 2 keys")
         self.put_all({"f/b": "theirs"})
         self.press("Undo")
-        expect(self.dialog().get_by_role("group", name="Left out")).to_contain_text("f/b")
+        expect(self.dialog().get_by_role("group", name="Skipped")).to_contain_text("f/b")
         self.assertEqual(self.data(), {"f/b": "theirs"})
         self.finish("Undo for 1 key")
-        expect(self.notice).to_contain_text("Left out 1 key")
+        expect(self.notice).to_contain_text("Skipped 1 key")
         self.assertEqual(self.data(), {"f/a": "1", "f/b": "theirs"})
 
     def test_earlier_change_after_a_reload(self):
@@ -202,7 +202,7 @@ class JobTests(FolderCase):
         expect(self.dialog().get_by_role("progressbar")).to_have_attribute("value", "100")
         page.keyboard.press("Escape")
         page.route("**/job", lambda route: route.abort())
-        expect(self.notice).to_contain_text("No connection")
+        expect(self.notice).to_contain_text("Connection lost")
         job["done"] = 200
         page.unroute("**/job")
         expect(self.notice).to_contain_text("200 of 900")
