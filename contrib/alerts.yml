@@ -2,6 +2,32 @@
 # with no other targets. docs/monitoring.md shows how to scrape the members.
 #
 # etcdctl has the same commands as tkv, except `certs`, `doctor`, `member replace`, `quota` and `top`.
+#
+# These rules and the dashboard also work with etcd, with these exceptions:
+# - KVStorageFails, KVSeveralPrimaries, KVMemberStuck, KVMemberStalls, KVClocksDiffer, KVQuotaNearlyFull,
+#   KVBackupTooOld, KVChangesNotBackedUp and the standby alerts never fire, because etcd lacks the metrics.
+# - KVRequestsSlow needs etcd 3.7, or --metrics=extensive.
+# - KVDataCorrupt needs etcd 3.6 or 3.7. They may count an alarm twice, and it then fires until you restart them.
+# - KVCertificateExpires needs the blackbox exporter, https://github.com/prometheus/blackbox_exporter, with this module:
+#
+#     modules:
+#       etcd:
+#         prober: tcp
+#         tcp:
+#           tls: true
+#           tls_config: {ca_file: ca.crt, cert_file: client.crt, key_file: client.key}
+#
+#   and a Prometheus job with exactly this name:
+#
+#     - job_name: etcd-certificates
+#       metrics_path: /probe
+#       params: {module: [etcd]}
+#       static_configs:
+#         - targets: ['10.0.0.1:2379', '10.0.0.2:2379', '10.0.0.3:2379']
+#       relabel_configs:
+#         - {source_labels: [__address__], target_label: __param_target}
+#         - {source_labels: [__param_target], target_label: instance}
+#         - {target_label: __address__, replacement: '127.0.0.1:9115'}    # the exporter
 groups:
   - name: twistedkv
     rules:
@@ -26,7 +52,7 @@ groups:
           summary: Cluster {{ $labels.job }} has no leader and accepts no writes.
           description: >-
             More than half of the members must be running and able to reach each other. Start the stopped members; `tkv
-            doctor` lists them. If too many are permanently lost, `tkv help backup quorum` shows how to recover.
+            doctor` lists them. If too many are permanently lost, `tkv help clustering quorum` explains what to do.
 
       - alert: KVMemberDown
         # Fires when a member has not responded for 3 minutes.
@@ -239,7 +265,7 @@ groups:
 
       - alert: KVCertificateExpires
         # Fires when a certificate expires within 14 days.
-        # The second half is for etcd, whose certificates the blackbox exporter has to read; see docs/monitoring.md.
+        # The second half is for etcd, whose certificates the blackbox exporter has to read; see the top.
         expr: >-
           twistedkv_certificate_expiration_timestamp_seconds - time() < 14 * 86400
           or probe_ssl_earliest_cert_expiry{job="etcd-certificates"} - time() < 14 * 86400

@@ -2,6 +2,8 @@
 
 This file is the build hook that hatchling runs for ``HATCH_BUILD_HOOKS_ENABLE=1 pip install .``, and has two commands
 for developers. None of them writes a library beside the sources, where it would hide later edits.
+
+hatch-mypyc is not used because it has had no release since 2023.
 """
 
 from __future__ import annotations

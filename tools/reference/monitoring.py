@@ -100,7 +100,7 @@ def _groups() -> Iterator[tuple[str, str, Iterable[Metric]]]:
     )
     yield (
         "The process",
-        "The reactor metrics show [stalls](../monitoring.md#stalls).",
+        "The reactor metrics show [stalls](../limits.md#large-requests).",
         [*of_process, *TurnMonitor.collect(_turns())],
     )
     yield "Other members", "The labels contain member IDs.", _peers()
@@ -110,7 +110,11 @@ def _groups() -> Iterator[tuple[str, str, Iterable[Metric]]]:
         "A member reports the newest backup in its directory or bucket, even if another member wrote it.",
         [*AutoBackup.collect(_stand_in()), *Shipper.collect(_stand_in())],
     )
-    yield "Encryption", "These exist with an [encryption key](../encryption.md).", KeyChanger.collect(_stand_in())
+    yield (
+        "Encryption",
+        "These exist with an [encryption key](../security.md#encrypt-data-at-rest).",
+        KeyChanger.collect(_stand_in()),
+    )
     yield (
         "Certificates",
         "These exist with TLS. The renewal metric is missing if the certificates are not from twistedkv.",
@@ -118,14 +122,14 @@ def _groups() -> Iterator[tuple[str, str, Iterable[Metric]]]:
     )
     yield (
         "Quotas",
-        "A series has either `prefix` or `user`, and [neither](../monitoring.md#quotas) on the client port while\n"
-        "authentication is enabled. In these names, backslashes and unprintable bytes are written like `\\x5c`.\n"
+        "A series has either `prefix` or `user`, and [neither](../monitoring.md#set-up-prometheus) on the client\n"
+        "port while authentication is enabled. In these names, backslashes and unprintable bytes appear as `\\x5c`.\n"
         f"`kind` is `prefix` or `user`. `limit` is one of {', '.join(f'`{each}`' for each in LIMITS)}.",
         _quotas(),
     )
     yield (
         "Standbys",
-        "Only a [standby](../database-servers.md#a-standby) has this metric. `state` is one of these:\n"
+        "Only a [standby](../databases.md#add-a-standby) has this metric. `state` is one of these:\n"
         f"{', '.join(f'`{each.value}`' for each in StandbyState)}.",
         _standby(),
     )

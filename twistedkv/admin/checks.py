@@ -177,7 +177,7 @@ def _check_leader(facts: ClusterFacts) -> Iterator[Finding]:
             source = "" if has_confirmed else ", according to the other members"
             yield Finding(Level.OK, f"{names.get(leader, 'an unknown member')} is the leader{source}")
         elif quorum > 1:
-            advice = "It hands over by itself as soon as another member can take over"
+            advice = "It hands over automatically as soon as another member can take over"
             yield Finding(Level.WARNING, f"{names[leader]} is the leader, although it is stuck", advice)
     for each, _ in _with_status(facts):
         changes = each.metrics.get("etcd_server_leader_changes_seen_total", 0)

@@ -82,7 +82,9 @@ def _encryption(members: Sequence[MemberFacts]) -> Finding:
         is_new = missing == names_of(members)
         key = "Run `openssl rand -base64 32 > FILE` only once" if is_new else "Take the file with the cluster's key"
         advice = f"{key}, copy that same file to all members, and restart them with --encryption-key-file=FILE"
-        return Finding(Level.PROBLEM, f"the data is not encrypted on {missing}", f"{advice}: see tkv help security encrypt data")
+        return Finding(
+            Level.PROBLEM, f"the data is not encrypted on {missing}", f"{advice}: see tkv help security encrypt data"
+        )
     if pending := names_of(each for each in members if each.metrics.get("twistedkv_encryption_pending", 0)):
         text = f"some data does not have the newest key yet on {pending}"
         return Finding(Level.WARNING, text, "Keep the former keys until this warning is gone")

@@ -19,7 +19,7 @@ PATIENCE_S: Final = 30.0  # for those who do not want to wait for a large store
 
 _REPLY_S: Final = 10.0  # beyond the patience
 _LONGEST_S: Final = 3900.0  # a member gives up after an hour
-_VERIFY: Final = "run `tkv snapshot verify PLACE` on a machine that has the credentials and the key"
+_VERIFY: Final = "run `tkv snapshot verify LOCATION` on a machine that has the credentials and the key"
 
 
 class _NewestBackup(NamedTuple):
@@ -83,7 +83,7 @@ def _last_result(member: MemberFacts, response: RehearseResponse, backup: str) -
     again = ". doctor --production tests it again" if when else ""
     if last.outcome == Rehearsal.FAILED:
         text = f"{name} failed to restore {backup}{when}: {last.reason}"
-        advice = "Until this is repaired, keep a copy of the data in another place: `tkv snapshot save FILE`"
+        advice = "Until this is repaired, keep a copy of the data elsewhere: `tkv snapshot save FILE`"
         return Finding(Level.PROBLEM, text, advice + again)
     if last.outcome != Rehearsal.RESTORED:
         text = f"{name} could not test a restore of {backup}{when}: {last.reason}"

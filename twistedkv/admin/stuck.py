@@ -55,12 +55,12 @@ def _reported_by(member: MemberFacts) -> Finding | None:
         return Finding(Level.PROBLEM, f"the database of {name} rejects writes: {database}", advice)
     if log:
         advice = (
-            "If its disk is full, make room. If the disk does not answer, see dmesg, and check the volume. If the log "
-            "is in a database, start that and its standby. The member then continues by itself"
+            "If its disk is full, free some space. If it does not respond, see dmesg and check the volume. If the log "
+            "is in a database, start that and its standby. It then recovers automatically"
         )
         return Finding(Level.PROBLEM, f"{name} cannot write its write-ahead log: {log}", advice)
     if applying:
-        advice = "Check its database, and see its log. The member continues by itself when the database answers"
+        advice = "Check its database, and see its log. The member recovers automatically when the database responds"
         return Finding(Level.PROBLEM, f"{name} cannot apply changes: {applying}", advice)
     return None
 
@@ -70,6 +70,6 @@ def _without_database(member: MemberFacts) -> str:
     if member.reason_for(LOG_FAILS):
         return "accepts no writes"
     if member.reason_for(APPLY_WAITS):
-        return "applies no changes, so its clients should use other members. Afterwards, it catches up by itself"
+        return "applies no changes, so its clients should use other members. Afterwards, it catches up automatically"
     limits = f"{MAX_WAITING_ROWS:,} changes or {size_text(MAX_WAITING_BYTES)}"
     return f"keeps up to {limits} in memory and in its log, and cannot read old revisions"

@@ -2,6 +2,9 @@
 
 A replica is a learner whose published name ends with :data:`REPLICA_SUFFIX`. The name is the only free text about a
 member that etcd and earlier releases replicate, keep in their snapshots and show, without acting on it.
+
+A separate record would be missing from etcd's snapshots, and a marker in a URL would break ``etcdctl --cluster``. No
+log entry's result may depend on the suffix, which is why replicas count towards ``--max-learners``.
 """
 
 from __future__ import annotations

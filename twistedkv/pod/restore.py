@@ -98,7 +98,7 @@ class Restore:
             plan = None  # if no pod has been restored by it, the values may still be corrected
         if plan is None and is_unused:
             if self._pod != self._first:
-                return f"{self._first} has to choose the moment to restore; see its log"
+                return f"{self._first} has to choose the point in time to restore; see its log"
             plan = self._choose()
             self._ledger.save_plan(plan)
         if plan is None or self._pod not in unfinished:

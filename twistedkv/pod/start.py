@@ -135,7 +135,7 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument("--invitation", type=Path, help="file in which an invitation may appear")
     parser.add_argument("--restore-id", help="make the restore with this ID, unless it was made")
     parser.add_argument("--restore-from", default="", help="directory or bucket with the backups")
-    parser.add_argument("--restore-at", default="", help="moment to restore")
+    parser.add_argument("--restore-at", default="", help="point in time to restore")
     parser.add_argument("--restore-index", type=int, default=0, help="entry of the log to restore instead")
     parser.add_argument("--restore-series", default="", help="series to restore")
     parser.add_argument("--restore-bump-revision", type=int, default=0, help="increase of the revision")

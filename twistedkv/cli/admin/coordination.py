@@ -131,7 +131,7 @@ async def _run_with_lock(
     lost: Deferred[None] = Deferred()
 
     def warn(_: None) -> None:
-        action = "stopping it" if stops else "it goes on, which --stop-if-lost prevents"
+        action = "stopping it" if stops else "it keeps running, which --stop-if-lost prevents"
         with suppress(OSError):  # the program must be stopped even if nobody reads this
             click.echo(f"Warning: the lock was lost while {program[0]} was running; {action}", err=True)
         lost.callback(None)

@@ -135,7 +135,9 @@ def show_moment(restored: Restored) -> None:
         lines.append(_what_follows(restored))
     if restored.has_clock_step:
         lines.append("A member's clock was set back during this series, so its times may be wrong. Check the data.")
-    lines += [f"The place also has another series: --series {each.series}: {each}" for each in restored.others]
+    lines += [
+        f"The backup location also has another series: --series {each.series}: {each}" for each in restored.others
+    ]
     click.echo("\n".join(lines), err=True)
 
 

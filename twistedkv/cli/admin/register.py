@@ -76,7 +76,7 @@ def _explaining_etcd() -> Iterator[None]:
     except KVError as error:
         if error.code == Code.UNIMPLEMENTED:
             text = "this server runs etcd or a release of twistedkv before 0.4, which does not manage certificates"
-            raise CommandError(text, hint="`tkv certs create` makes certificates by hand") from None
+            raise CommandError(text, hint="`tkv certs create` creates certificates manually") from None
         raise
 
 
@@ -487,7 +487,7 @@ def _awaited(status: pb.RegisterResponse) -> list[str]:
 def _confirm() -> None:
     from twistedkv.cli.terminal import prompting
 
-    _say("Whoever still needs the old CA will be shut out, including certificates that `certs list` does not show.")
+    _say("Any client that still needs the old CA will be rejected, even if `certs list` does not show it.")
     with prompting():
         if not click.confirm("Drop the old CA?", err=True):
             raise CommandError("both CAs stay trusted; run this command again to continue")

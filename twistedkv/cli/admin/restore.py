@@ -47,7 +47,7 @@ _OUTCOMES: Final = {
     Outcome.RESTORED: "The CA {was} restored: {names}. Clients keep their certificates. Revoked keys: {revoked}.",
     Outcome.UNCHECKED: "The member gets the CA {names}. The backup does not name it, so check that your clients trust "
     "it. Revoked keys: {revoked}.",
-    Outcome.WITHOUT_KEY: "Warning: {pki} lacks the CA's key. Nothing is renewed, and nobody can be invited, until you "
+    Outcome.WITHOUT_KEY: "Warning: {pki} lacks the CA's key. Nothing is renewed, and no one can be invited, until you "
     "run `tkv certs adopt`.",
     Outcome.OTHER: "Warning: the member keeps the CA in {pki}, but clients trust {names}. To let them connect, move "
     "that directory away, and restore again with --ca and a copy of an old member's pki directory.",

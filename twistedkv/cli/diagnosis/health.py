@@ -60,13 +60,13 @@ def health_finding(name: str, reason: str) -> Finding:
     """What the clients of a server experience if its calls fail, and :func:`ask_health` returns ``reason``."""
     kind, _, detail = reason.partition(":")
     if reason.startswith("HEALING"):
-        text = f"{name} is healing its database, and refuses all requests until that is done"
+        text = f"{name} is repairing its database, and rejects all requests until that is done"
         advice = "Wait, and do not restart or replace it. Its log shows the progress"
     elif kind == "STUCK":
         text = f"{name} is stuck, so logins and writes through it fail: {detail}"
         advice = (
-            "Do not restart or replace it. Check its disk and its database, and see its log. The member continues by "
-            "itself when they answer"
+            "Do not restart or replace it. Check its disk and its database, and see its log. The member recovers "
+            "automatically when they respond"
         )
     elif kind == "RAFT NO LEADER":
         text = f"{name} runs, but has no leader, so logins, writes and linearizable reads through it fail"

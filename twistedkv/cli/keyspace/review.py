@@ -196,7 +196,7 @@ class Review:
             if can_revert and (application.done or is_uncertain):
                 has_leases = self.flags.live_leases or bool(plan.ends_s)
                 command = _revert_command(plan, application.receipt.revision, has_leases)
-                click.echo(f"To take this back: {command}", err=True)
+                click.echo(f"To undo this: {command}", err=True)
 
     async def _show(self, plan: Plan) -> None:
         if self.flags.show_all:

@@ -60,7 +60,7 @@ async def list_instances(channel: Channel, name: str, tags: Sequence[str], state
     log_to_terminal()
 
     def on_denied() -> None:
-        say(f"sick instances are missing, because you may not read the prefix {STATUSES.decode()}{name and name + '/'}")
+        say(f"unhealthy instances are hidden: you may not read the prefix {STATUSES.decode()}{name and name + '/'}")
 
     wanted_tags = set(filter(None, tags))
     with reading_instances(name):

@@ -90,7 +90,7 @@ def register(words: Sequence[str], file: str | None, signals_group: bool, **opti
     If a second tkv registers the same name and address, it takes over once its checks pass. The first one takes over
     again when the second one exits.
 
-    With --file, one process registers many instances; `tkv help services` lists all fields. The file is reloaded when
+    With --file, one process registers many instances; `tkv help discovery` lists all fields. The file is reloaded when
     it changes, and on SIGHUP. If it is then missing, empty or invalid, the instances are unchanged.
 
     \b

@@ -112,7 +112,7 @@ class Variables:
                 attempts.succeeded()
                 pauses = []
             except (CommandError, KVError) as error:
-                pauses = [deferLater(self.channel.reactor, attempts.failed(error, "the program goes on as it is"))]
+                pauses = [deferLater(self.channel.reactor, attempts.failed(error, "the program keeps running"))]
 
 
 async def _supervise(

@@ -52,7 +52,7 @@ async def serve(
 
     Responses are served from memory, and reflect the last known state while the cluster is down. Anyone who can reach
     the addresses can read all services. Until the services have been loaded, the responses are SERVFAIL and 503, so
-    that clients keep their cached results. `tkv help services` lists the names and paths.
+    that clients keep their cached results. `tkv help discovery` lists the names and paths.
 
     Give --dns a single address: with 0.0.0.0, a UDP response can be sent from the wrong address, and is then dropped. A
     UDP response is as large as the client allows, but at most 1,232 bytes for a client with a public address.

@@ -1,4 +1,8 @@
-"""The memory and the threads that all sessions of a console share. A member may serve a thousand sessions."""
+"""The memory and the threads that all sessions of a console share. A member may serve a thousand sessions.
+
+Plans and receipts have separate budgets, so that previews never evict a receipt that Undo needs. Plans are never
+written to a temporary file, where their values would not be encrypted.
+"""
 
 from __future__ import annotations
 

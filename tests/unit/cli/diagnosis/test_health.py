@@ -67,7 +67,7 @@ class HealthTests(SynchronousTestCase):
         """A member that answers /health is not to be started or replaced."""
         for reason, expected in (
             (_STUCK, "b is stuck.*cannot write its log → Do not restart or replace"),
-            ("HEALING:fetching", "b is healing its database.* → Wait, and do not restart or replace it"),
+            ("HEALING:fetching", "b is repairing its database.* → Wait, and do not restart or replace it"),
             ("RAFT NO LEADER", "b runs, but has no leader"),
             ("NO COMMITS:too few; tkv doctor names them", "b runs, but too few members"),
             ("ALARM NOSPACE", "b runs, .* ALARM NOSPACE"),

@@ -3,6 +3,8 @@
 The status decides. The parser is lenient, unlike that between members, because health endpoints are often a few lines
 of code that end lines with a bare line feed, or the body by closing the connection. It reads one response and passes on
 nothing, so an ambiguous length does no harm.
+
+Twisted's ``Agent`` is not used, because a check needs only one response and must stay cheap at 200 checks per second.
 """
 
 from __future__ import annotations
