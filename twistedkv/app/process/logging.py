@@ -74,7 +74,7 @@ class Log:
         self._journal = journal
         self._files: list[LogFile] = []
         self._streams: list[LogStream] = []
-        self._previous: Any = None
+        self._previous: dict[int, Any] = {}  # the handlers from before watch(), by signal
         # All threads log. Without the lock, one of them could write to a file that another has closed to rotate it.
         self._writing = RLock()
 
@@ -128,24 +128,25 @@ class Log:
         return file
 
     def watch(self, reactor: IReactorFromThreads) -> None:
-        """Rotate a log file on SIGHUP. A handler that was installed earlier is still called."""
+        """Rotate a log file on SIGHUP, and on SIGUSR1 as twistd does. Earlier handlers are still called."""
         if not self._files:
             return  # without a file, SIGHUP means that the terminal was closed
 
         def rotate(number: int, frame: FrameType | None) -> None:
             reactor.callFromThread(self.rotate)
-            if callable(self._previous):
-                self._previous(number, frame)
+            if callable(previous := self._previous.get(number)):
+                previous(number, frame)
 
-        self._previous = signal.signal(signal.SIGHUP, rotate)
+        self._previous = {number: signal.signal(number, rotate) for number in (signal.SIGHUP, signal.SIGUSR1)}
 
     def unwatch(self) -> None:
-        """Restore the SIGHUP handler from before :meth:`watch`, and give a slow reader a moment for the last lines."""
+        """Restore the signal handlers from before :meth:`watch`, and give a slow reader a moment for the last lines."""
         for stream in self._streams:
             stream.drain()
-        if self._previous is not None:
-            signal.signal(signal.SIGHUP, self._previous)
-            self._previous = None
+        while self._previous:
+            number, handler = self._previous.popitem()
+            if handler is not None:  # None stands for a handler that was not installed from Python
+                signal.signal(number, handler)
 
     def rotate(self) -> None:
         """Start a new file. The old one gets the suffix ``.1``, unless another program has already moved it."""

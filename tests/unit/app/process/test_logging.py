@@ -116,6 +116,18 @@ class LogTests(SynchronousTestCase):
         self.assertFalse(self.path.with_name("member.log.2").exists())
         self.assertEqual(len(heard), 2)
 
+    def test_usr1_rotates(self) -> None:
+        """SIGUSR1, which twistd's users send to rotate a log, works like SIGHUP."""
+        self.addCleanup(signal.signal, signal.SIGUSR1, signal.signal(signal.SIGUSR1, signal.SIG_IGN))
+        log, write = self.open()
+        log.watch(self.reactor)
+        write("first")
+        os.kill(os.getpid(), signal.SIGUSR1)
+        self.reactor.advance(0)
+        log.unwatch()
+        self.assertIn("first", self.path.with_name("member.log.1").read_text())
+        self.assertEqual(signal.getsignal(signal.SIGUSR1), signal.SIG_IGN)
+
     def test_audit_log_is_rotated_too(self) -> None:
         """The member goes on in a new file, which only its user can read."""
         path = self.path.with_name("audit")
