@@ -37,6 +37,7 @@ _BLOCK: Final = re.compile(
     r"^```(?P<language>\w*)\n(?P<fenced>.*?)^```$|(?<=\n\n)(?P<indented>(?: {4}[^\n]*\n|\n(?= {4}))+)",
     re.DOTALL | re.MULTILINE,
 )
+_PROMPTED: Final = re.compile(r"^\$ ((?:.*\\\n)*.*\n)", re.MULTILINE)  # a backslash continues a command
 _EXCLUDED: Final = re.compile(r"<!-- not run: (.+?) -->\s*\Z", re.DOTALL)
 _FILE_NAME: Final = re.compile(r"\bas\s+`([\w.-]+)`")
 _OTHER_MEMBER: Final = re.compile(r"`(name=\w+ address=[\d.]+)`")
@@ -72,14 +73,14 @@ class Block:
         """The commands without their output."""
         if self.language == "sh":
             return self.code
-        return "".join(line.removeprefix("$ ") for line in self.code.splitlines(True) if line.startswith("$ "))
+        return "".join(_PROMPTED.findall(self.code))
 
     @property
     def output(self) -> str | None:
         """What the commands print, if the page says so."""
         if self.language == "sh":
             return None
-        return "".join(line for line in self.code.splitlines(True) if not line.startswith("$ "))
+        return _PROMPTED.sub("", self.code)
 
 
 def blocks(page: str) -> Iterator[Block]:

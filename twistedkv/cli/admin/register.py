@@ -158,7 +158,7 @@ async def invite_user(channel: Channel, name: str) -> None:
             _say(f"Created the user {name}, without roles.")
             await _warn_of_earlier_certificates(channel, name)
     is_local = all(Endpoint.parse(each).host in LOOPBACK_HOSTS for each in invitation.endpoints)
-    where = "on this machine, because the cluster listens only on loopback" if is_local else f"where {name} works"
+    where = "on this machine, because the cluster listens only on loopback" if is_local else f"on the machine of {name}"
     _show_line(invitation, "tkv login {}", where)
 
 

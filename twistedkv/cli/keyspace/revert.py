@@ -41,7 +41,7 @@ _BACKUPS: Final = "older values are only in backups, from which `tkv snapshot re
 @click.option(
     "--with-leases/--without-leases",
     default=None,
-    help="Restore deleted keys whose lease has expired as permanent keys, or skip them.",
+    help="Restore deleted keys whose lease no longer exists as permanent keys, or skip them.",
 )
 @live_leases_option
 @show_all_option
@@ -63,8 +63,8 @@ async def revert(
     has changed in the meantime. Keys that were created since then are deleted. If the server does not allow that many
     changes at once, 128 by default, the command reports that and uses several transactions.
 
-    Keys with a live lease, such as locks, are skipped, and so are deleted keys whose lease has expired. The exit status
-    is then 1, unless you pass --without-leases.
+    Keys with a live lease, such as locks, are skipped, and so are deleted keys whose lease no longer exists. The exit
+    status is then 1, unless you pass --without-leases.
 
     The preview does not hide secrets. When written to a pipe or a file, it lists all changes.
 

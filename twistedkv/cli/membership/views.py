@@ -27,7 +27,8 @@ Export these variables on the replica's machine, and start it with an empty data
 
     twistedkv --listen-peer-urls={peer_urls} --listen-client-urls=URLS
 
-It needs the --max-learners of the other members and, with TLS, certificates from their CA: see tkv help replicas."""
+It needs the other members' --max-learners and, with TLS, certificates from their CA:
+see tkv help clustering replicas."""
 
 
 def show_members(response: pb.MemberListResponse) -> None:

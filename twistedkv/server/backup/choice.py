@@ -161,7 +161,7 @@ def _choose_history(place: str, histories: list[History], target: Target) -> His
     candidates = candidates or begun
     if len(candidates) > 1:
         choices = [Choice(each.series, target, f"--series {each.series}", str(each)) for each in candidates]
-        raise AmbiguousError(f"{place} has {len(choices)} histories that could be meant", choices)
+        raise AmbiguousError(f"{place} has {len(choices)} possible histories", choices)
     return candidates[0]
 
 

@@ -41,7 +41,7 @@ function encryption(members) {
   const advice = html`Restart ${namesOf(missing)} with <code>--encryption-key-file=FILE</code> to encrypt the stored
     data.`;
   return missing.length < members.length
-    ? { state: "partly", level: "warning", lines: [advice] }
+    ? { state: "partial", level: "warning", lines: [advice] }
     : { state: "off", lines: [advice] };
 }
 
@@ -64,8 +64,8 @@ function certificates(members) {
   ];
   const leftMs = end * 1000 - Date.now();
   if (leftMs < 0) return { state: "expired", level: "danger", lines };
-  if (leftMs < SOON_MS && manual.length) return { state: "ending", level: "danger", lines };
-  return plain.length ? { state: "partly", level: "warning", lines } : { state: "valid", level: "good", lines };
+  if (leftMs < SOON_MS && manual.length) return { state: "expiring", level: "danger", lines };
+  return plain.length ? { state: "partial", level: "warning", lines } : { state: "valid", level: "good", lines };
 }
 
 /** @param {server.Standby[]} found @returns {Verdict} */

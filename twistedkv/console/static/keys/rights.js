@@ -1,4 +1,4 @@
-// Scope the user may change: buttons for changes that the cluster would refuse are not shown.
+// Which keys the user may change: buttons for changes that the cluster would refuse are not shown.
 import { useMemo, useState } from "preact/hooks";
 import { call } from "../server/api.js";
 import { Code, hasCode } from "../server/request.js";

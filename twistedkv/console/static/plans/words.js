@@ -18,7 +18,7 @@ const REDO = { verb: "Redo", running: "Redoing", done: "Redid" };
 /** Why keys are left out; each text follows their number. @type {Record<server.Reason, string>} */
 export const REASONS = {
   "live-lease": "with a live lease, which a running program may hold",
-  "had-lease": "whose lease has expired or belongs to another key",
+  "had-lease": "whose lease no longer exists or belongs to another key",
   exists: "whose name is already taken",
   "changed-since": "that someone has changed since",
   forbidden: "that you do not have permission to change",
