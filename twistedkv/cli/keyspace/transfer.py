@@ -48,7 +48,7 @@ _BATCH_KEYS: Final = 2000  # that are read from a file at a time
 @click.command(cls=Command)
 @click.argument("prefix", default="")
 @click.option("-o", "--output", metavar="FILE", default=STREAM, help="Output file; appears only when it is complete.")
-@click.option("--yaml/--json", "as_yaml", default=None, help="Write YAML or JSON. [default: from the file name]")
+@click.option("--yaml/--json", "as_yaml", default=None, help="Write YAML or JSON. [default: by the file's name]")
 @revision_option
 @click.option("--at", "time", metavar="TIME", help='Export the data as of this time, such as "1 hour ago".')
 def export(prefix: str, output: str, as_yaml: bool | None, revision: int, time: str | None) -> None:
