@@ -28,7 +28,7 @@ from twistedkv.keyspace.plans.plan import Plan
 from twistedkv.keyspace.plans.planner import Leases, Planner
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.keys import prefix_end
-from twistedkv.reactor import Reactor
+from twistedkv.scheduling.reactor import Reactor
 
 SERVERS = {"twistedkv": TwistedkvProcess, "etcd-3.5": EtcdProcess, "etcd-3.7": Etcd37Process}
 _FOLDER = b"/app/settings/"

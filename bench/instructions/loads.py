@@ -17,7 +17,7 @@ from bench.instructions.driver import Driver
 from bench.instructions.stepped import Setup
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.protocols.grpc.client import GrpcClientConnection
-from twistedkv.slices import in_slices
+from twistedkv.scheduling.slices import in_slices
 
 VALUE_BYTES = 256
 CONNECTIONS = 50  # with one request in flight on each

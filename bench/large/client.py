@@ -16,7 +16,7 @@ from tests.support.servers.processes import ServerProcess, TLSFiles
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.kv_pb2 import Event
 from twistedkv.protocols.grpc.client import GrpcClientConnection
-from twistedkv.slices import in_slices
+from twistedkv.scheduling.slices import in_slices
 
 T = TypeVar("T")
 

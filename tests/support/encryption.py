@@ -5,7 +5,7 @@ from __future__ import annotations
 from base64 import b64encode
 from pathlib import Path
 
-from twistedkv.privatefiles import replace_file
+from twistedkv.files.private import replace_file
 from twistedkv.storage.keyring import Keyring
 
 OLD, NEW = b"o" * 32, b"n" * 32

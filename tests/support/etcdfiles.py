@@ -9,8 +9,8 @@ from twistedkv.pb.auth_pb2 import Role, User
 from twistedkv.pb.lease_pb2 import Lease
 from twistedkv.pb.rpc_pb2 import NOSPACE, AlarmMember
 from twistedkv.raft.messages import ConfState, SnapshotMeta
+from twistedkv.scheduling.slices import in_slices
 from twistedkv.server.etcdfiles.bbolt import HEAD_BYTES, BoltWriter
-from twistedkv.slices import in_slices
 from twistedkv.state.cluster.members import MemberInfo, Membership
 from twistedkv.storage.backend import SUB_MASK, RevisionRow
 from twistedkv.storage.contract import put, tombstone

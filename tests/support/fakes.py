@@ -16,7 +16,7 @@ from twisted.python.failure import Failure
 from zope.interface import implementer
 
 from twistedkv.protocols.rpc import Peer
-from twistedkv.turns import Slicer
+from twistedkv.scheduling.turns import Slicer
 
 
 def slicer_on(clock: IReactorTime) -> Slicer:

@@ -39,9 +39,9 @@ from twistedkv.raft.messages import Entry, HardState, MessageType, SnapshotMeta
 from twistedkv.raft.messages import Message as RaftMessage
 from twistedkv.raft.messages import Snapshot as RaftSnapshot
 from twistedkv.raft.wire import EntryEncoder, encode_message
+from twistedkv.scheduling.slices import at_once
 from twistedkv.server.etcdfiles.database import SnapshotDamagedError
 from twistedkv.server.etcdfiles.reader import SnapshotReader
-from twistedkv.slices import at_once
 from twistedkv.storage.wal.format import (
     APPEND,
     ENTRY,

@@ -31,6 +31,7 @@ from twistedkv.protocols.http import Answer, Fields
 from twistedkv.protocols.httpserver import REFUSAL_DELAY_S, HTTP1Server
 from twistedkv.protocols.rpc import Call, MethodTable, Peer, ServerMethod
 from twistedkv.protocols.sockets.writebatch import WriteBatch
+from twistedkv.scheduling.turns import Slicer
 from twistedkv.server.auth.passwords import Passwords
 from twistedkv.server.core.readmemory import ReadMemory
 from twistedkv.server.metrics.metrics import Metrics
@@ -38,7 +39,6 @@ from twistedkv.state.v2.errors import V2Error
 from twistedkv.state.v2.requests import ValueSet, apply_request
 from twistedkv.state.v2.tree import V2Store
 from twistedkv.state.v2.watch import V2Hub
-from twistedkv.turns import Slicer
 
 PEER = Peer("127.0.0.1", 4711, None, False)
 MAX_MESSAGE_BYTES = 4096

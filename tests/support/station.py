@@ -23,7 +23,6 @@ from zope.interface import implementer
 
 from tests.support.workers import InlineWorker
 from twistedkv.config.load import load_config
-from twistedkv.fairness import Contention
 from twistedkv.pb.etcdserver_pb2 import Request
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.pb.rpc_pb2 import PutRequest, PutResponse
@@ -33,6 +32,8 @@ from twistedkv.protocols.sockets.writebatch import WriteBatch
 from twistedkv.raft.config import RaftConfig
 from twistedkv.raft.log import NO_LIMIT
 from twistedkv.raft.messages import Entry, EntryType, HardState, Message, MessageType
+from twistedkv.scheduling.fairness import Contention
+from twistedkv.scheduling.turns import Slicer
 from twistedkv.server.auth.tokens import SimpleTokens
 from twistedkv.server.builder import MemberStorage, build_member
 from twistedkv.server.core.installer import finish_installation
@@ -46,7 +47,6 @@ from twistedkv.storage.backend import BackendError, Batch, RevisionRow
 from twistedkv.storage.memory import MemoryBackend
 from twistedkv.storage.wal.disk import Disk
 from twistedkv.storage.wal.files import WAL
-from twistedkv.turns import Slicer
 
 CLUSTER = 9
 SEGMENT_BYTES = 1 << 16

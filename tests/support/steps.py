@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Generator
 
-from twistedkv.slices import SliceSize
+from twistedkv.scheduling.slices import SliceSize
 from twistedkv.state.responses import ApplyResult
 
 TINY = SliceSize(items=2, bytes=100)

@@ -12,14 +12,15 @@ from twisted.internet.defer import Deferred, fail, succeed
 from twisted.internet.task import Clock
 from twisted.python.failure import Failure
 
-from twistedkv.fairness import Client, Contention
 from twistedkv.pb.encode import HeaderEncoder
 from twistedkv.pb.kv_pb2 import Event, KeyValue
 from twistedkv.pb.rpc_pb2 import WatchCreateRequest, WatchResponse
+from twistedkv.scheduling.fairness import Client, Contention
+from twistedkv.scheduling.slices import SLICE, SliceSize
+from twistedkv.scheduling.turns import Slicer
 from twistedkv.server.watch.delivery import Delivery
 from twistedkv.server.watch.hub import WatchHub
 from twistedkv.server.watch.stream import WatchStream
-from twistedkv.slices import SLICE, SliceSize
 from twistedkv.state.watch.events import ResponseEncoder
 from twistedkv.state.watch.recent import PENDING_BYTES, RecentChanges
 from twistedkv.storage.backend import MAX_MAIN, BackendError, Batch, Bucket, pack
@@ -28,7 +29,6 @@ from twistedkv.storage.mvcc.fetching import read_pairs
 from twistedkv.storage.mvcc.index import KeyIndex
 from twistedkv.storage.mvcc.loading import load
 from twistedkv.storage.mvcc.store import Store
-from twistedkv.turns import Slicer
 
 NOPUT, NODELETE = WatchCreateRequest.NOPUT, WatchCreateRequest.NODELETE
 

@@ -24,15 +24,15 @@ from twisted.python.threadpool import ThreadPool
 from twistedkv.app.freeports import check_ports
 from twistedkv.config.addresses import address_towards, own_addresses
 from twistedkv.config.options import Config
-from twistedkv.fairness import Contention
 from twistedkv.raft.config import RaftConfig
-from twistedkv.reactor import Reactor
+from twistedkv.scheduling.fairness import Contention
+from twistedkv.scheduling.reactor import Reactor
+from twistedkv.scheduling.turns import Slicer
 from twistedkv.server.persistence.worker import StorageWorker
 from twistedkv.storage.backend import Backend
 from twistedkv.storage.keyring import Keyring
 from twistedkv.storage.wal.directory import WALDirectory
 from twistedkv.storage.wal.disk import Disk, UnsafeDisk
-from twistedkv.turns import Slicer
 
 if TYPE_CHECKING:
     from twistedkv.pb.certificates_pb2 import Invitation, RedeemRequest, RedeemResponse

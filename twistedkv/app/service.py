@@ -37,7 +37,9 @@ from twistedkv.config.sources import one_line
 from twistedkv.config.version import described_version
 from twistedkv.errors import MustStopError
 from twistedkv.protocols.tls.contexts import CertificateError
-from twistedkv.reactor import Reactor
+from twistedkv.scheduling.deferreds import DeferredGroup
+from twistedkv.scheduling.reactor import Reactor
+from twistedkv.scheduling.repeatederror import RepeatedError
 from twistedkv.server.auth.tokens import TokenOptionError
 from twistedkv.server.bootstrap.founding import BootstrapError
 from twistedkv.server.etcdfiles.database import SnapshotDamagedError
@@ -45,8 +47,6 @@ from twistedkv.state.auth.store import ROOT
 from twistedkv.storage.backend import BackendError, DatabaseInUseError, DatabaseUnavailableError
 from twistedkv.storage.wal.base import WALUnavailableError
 from twistedkv.storage.wal.files import WALDamagedError, WALError
-from twistedkv.waiting.deferreds import DeferredGroup
-from twistedkv.waiting.repeatederror import RepeatedError
 
 if TYPE_CHECKING:
     from twistedkv.app.member.ports import ClientPorts

@@ -32,7 +32,7 @@ def open_output(name: str) -> Iterator[BinaryIO]:
         return
     if path.is_dir():  # fail before the work, not after it
         raise IsADirectoryError(errno.EISDIR, os.strerror(errno.EISDIR), name)
-    from twistedkv.privatefiles import replacing  # slow to import
+    from twistedkv.files.private import replacing  # slow to import
 
     with replacing(path, Path(f"{name}.{os.getpid()}.part")) as file:
         yield file

@@ -30,7 +30,7 @@ from twistedkv.app.data.directory import LOCK_NAME
 from twistedkv.app.hints import any_client, tkv
 from twistedkv.app.pki.files.directory import Certificates
 from twistedkv.app.pki.files.issuing import ensure_certificates
-from twistedkv.privatefiles import make_directory, replace_file
+from twistedkv.files.private import make_directory, replace_file
 from twistedkv.protocols.tls.issued import PEER_NAME
 
 HOST: Final = "127.0.0.1"

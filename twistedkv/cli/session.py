@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from twistedkv.cli.connections.oneshot import BlockingConnection
     from twistedkv.client.transport.channel import Channel
     from twistedkv.client.transport.endpoints import Endpoint
-    from twistedkv.reactor import Reactor
+    from twistedkv.scheduling.reactor import Reactor
 
 P = ParamSpec("P")
 T = TypeVar("T")

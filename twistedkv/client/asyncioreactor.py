@@ -16,7 +16,7 @@ from zope.interface import provider
 from twistedkv.client.awaitable import HOME_LOOPS, loop_without_reactor, returns_deferred, running_loop
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.clock import steady_seconds
-from twistedkv.reactor import Reactor
+from twistedkv.scheduling.reactor import Reactor
 
 _to_logging = STDLibLogObserver("twistedkv.client")
 

@@ -43,8 +43,8 @@ from twistedkv.pb.rpc_pb2 import (
     WatchCreateRequest,
 )
 from twistedkv.protocols.tls.contexts import TLSConfig
-from twistedkv.reactor import Reactor
-from twistedkv.waiting.durations import in_seconds, in_whole_seconds
+from twistedkv.scheduling.durations import in_seconds, in_whole_seconds
+from twistedkv.scheduling.reactor import Reactor
 
 T = TypeVar("T")
 

@@ -29,7 +29,7 @@ from twistedkv.protocols.tls.certificates import key_id
 from twistedkv.protocols.tls.contexts import TLSConfig
 from twistedkv.protocols.tls.issued import PEM, key_pem
 from twistedkv.protocols.tls.layer import ClientContext
-from twistedkv.reactor import Reactor
+from twistedkv.scheduling.reactor import Reactor
 
 _TIMEOUT_S: Final = 15.0  # a member's invitation takes three entries in the log
 _ATTEMPT: Final = "invitation-"  # begins the name of an empty file

@@ -25,7 +25,7 @@ from twistedkv.client.transport.retry import SERVER_FAILED
 from twistedkv.console.health import Health, alarms_of, health_of
 from twistedkv.errors import KVError
 from twistedkv.pb import rpc_pb2 as pb
-from twistedkv.waiting.deferreds import DeferredGroup
+from twistedkv.scheduling.deferreds import DeferredGroup
 
 INTERVAL_S: Final = 2.0  # while a page shows the plots
 IDLE_INTERVAL_S: Final = 30.0

@@ -13,7 +13,7 @@ from twistedkv.protocols.httpserver import HTTP1Server
 from twistedkv.protocols.port import HTTPPort
 from twistedkv.protocols.sockets.writebatch import WriteBatch
 from twistedkv.protocols.status import LogFailure
-from twistedkv.reactor import Reactor
+from twistedkv.scheduling.reactor import Reactor
 
 LOOPBACK: Final = "127.0.0.1"
 _LAST_TRANSACTION_S: Final = 3.0  # how long a console that stops waits for the transaction of a job

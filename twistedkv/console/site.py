@@ -41,7 +41,7 @@ from twistedkv.protocols.http import (
 )
 from twistedkv.protocols.rpc import Peer
 from twistedkv.protocols.status import LogFailure, for_client
-from twistedkv.waiting.periodic import PeriodicCall
+from twistedkv.scheduling.periodic import PeriodicCall
 
 PATH: Final = "/ui/"
 PROOF: Final = "x-twistedkv-console"  # the page sends this header field with each request

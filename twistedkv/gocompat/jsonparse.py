@@ -12,7 +12,7 @@ import sys
 from contextlib import suppress
 from typing import Any, Final, NoReturn
 
-from twistedkv.slices import Steps, at_once
+from twistedkv.scheduling.slices import Steps, at_once
 
 MAX_DEPTH: Final = 10_000  # nested arrays and objects in a client's request; Go 1.16 encoding/json/scanner.go
 

@@ -12,7 +12,7 @@ from twistedkv.app.pki.files.issuing import ensure_certificates
 from twistedkv.app.pki.files.options import own_files, tls_for_peers, validity_days
 from twistedkv.app.pki.files.signing import BACKDATE
 from twistedkv.config.options import Config
-from twistedkv.privatefiles import make_directory, replace_file, sync_directory
+from twistedkv.files.private import make_directory, replace_file, sync_directory
 from twistedkv.protocols.tls.contexts import TLSConfig
 
 

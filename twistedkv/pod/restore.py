@@ -17,11 +17,11 @@ from typing import Final
 
 from twistedkv.cli.main import run as run_tkv
 from twistedkv.config.options import Config
+from twistedkv.files.private import replace_file
 from twistedkv.keyspace.timeparse import parse_time
 from twistedkv.pod.authority import FirstAuthority, created_s
 from twistedkv.pod.ledger import Ledger, Plan
 from twistedkv.pod.neighbours import Neighbours, log
-from twistedkv.privatefiles import replace_file
 from twistedkv.server.backup.archive import Archive, no_progress, place_at
 from twistedkv.server.backup.place import BackupError
 from twistedkv.server.backup.replay import rebuilt

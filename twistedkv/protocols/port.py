@@ -31,7 +31,6 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
-from twistedkv.fairness import Sender
 from twistedkv.protocols.grpc.server import GrpcServerConnection
 from twistedkv.protocols.http2.frames import PREFACE
 from twistedkv.protocols.httpserver import HTTP1Connection
@@ -47,7 +46,8 @@ from twistedkv.protocols.tls.detector import TLSDetector
 from twistedkv.protocols.tls.layer import HandshakeLimiter, ServerContext, TLSTransport
 from twistedkv.protocols.tls.refusals import HTTP1_REFUSAL
 from twistedkv.protocols.tls.revocation import RevocationWatch
-from twistedkv.reactor import Reactor
+from twistedkv.scheduling.fairness import Sender
+from twistedkv.scheduling.reactor import Reactor
 
 SILENCE_TIMEOUT_S: Final = 10.0  # after accepting, or after the TLS handshake
 STOP_TIMEOUT_S: Final = 1.0  # for calls in progress; a standby waits for the end of this process

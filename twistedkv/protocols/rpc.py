@@ -13,9 +13,9 @@ from enum import Enum
 from typing import Any, Final, NamedTuple, Protocol
 
 from twistedkv.errors import Code, KVError, RPCError
-from twistedkv.fairness import MEMBER, Client, Sender, client_of
 from twistedkv.pb.methods import Method
 from twistedkv.pb.rpc_pb2 import RangeRequest
+from twistedkv.scheduling.fairness import MEMBER, Client, Sender, client_of
 from twistedkv.state.auth.caller import NOBODY, Caller
 
 _REQUIRE_LEADER: Final = ("hasleader", "true")  # metadata; etcd api/v3rpc/rpctypes/metadatafields.go

@@ -9,5 +9,5 @@ The member that receives a request checks it before proposing it, so applying a 
 - :mod:`.admin` is the client's side, for ``tkv`` and the console.
 
 The limits themselves are part of the state machine: :mod:`twistedkv.state.cluster.quotas`. Fair scheduling needs no
-quota, and is in :mod:`twistedkv.fairness`.
+quota, and is in :mod:`twistedkv.scheduling.fairness`.
 """

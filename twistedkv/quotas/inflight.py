@@ -10,8 +10,8 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Protocol
 
-from twistedkv.fairness import Client
 from twistedkv.quotas.growth import NOTHING, Size, growth_of_key
+from twistedkv.scheduling.fairness import Client
 from twistedkv.server.waiters import Waiter
 from twistedkv.state.keyset import KeySet
 from twistedkv.storage.mvcc.store import Store

@@ -9,11 +9,11 @@ from twisted.internet.defer import CancelledError, Deferred
 
 from twistedkv.errors import Code, RPCError
 from twistedkv.protocols.peer.identity import VERSION_PATH
+from twistedkv.scheduling.deferreds import all_of
 from twistedkv.server.bootstrap.founding import parse_versions
 from twistedkv.server.parts import Cluster
 from twistedkv.state.cluster.levels import FIRST_LEVEL, QUOTAS
 from twistedkv.state.cluster.members import MemberInfo
-from twistedkv.waiting.deferreds import all_of
 
 ASK_TIMEOUT_S: Final = 2.0  # below the default timeout of clients, so that they learn which member is down
 

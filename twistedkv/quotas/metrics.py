@@ -18,11 +18,11 @@ from twisted.python.failure import Failure
 from twistedkv.pb.quotas_pb2 import Quota, Use
 from twistedkv.quotas.prefixes import PrefixLimits
 from twistedkv.quotas.users import UserLimits
-from twistedkv.slices import Steps
+from twistedkv.scheduling.deferreds import DeferredGroup
+from twistedkv.scheduling.slices import Steps
+from twistedkv.scheduling.turns import Slicer
 from twistedkv.state.apply import Applier
 from twistedkv.state.cluster.quotas import LIMITS, limits_of
-from twistedkv.turns import Slicer
-from twistedkv.waiting.deferreds import DeferredGroup
 
 MAX_NAMED = 100  # prefixes or users, for each kind of limit
 

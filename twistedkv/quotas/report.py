@@ -10,7 +10,7 @@ from twistedkv.pb.quotas_pb2 import ListQuotasResponse, Quota, QuotaUse
 from twistedkv.quotas.members import OtherMembers
 from twistedkv.quotas.prefixes import PrefixLimits
 from twistedkv.quotas.users import UserLimits
-from twistedkv.slices import Steps
+from twistedkv.scheduling.slices import Steps
 from twistedkv.state.apply import Applier
 from twistedkv.state.auth.caller import Caller
 

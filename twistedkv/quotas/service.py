@@ -13,6 +13,7 @@ from twistedkv.pb.quotas_pb2 import ListQuotasRequest, Quota, SetQuotaRequest, S
 from twistedkv.protocols.rpc import Call, ServerMethod
 from twistedkv.quotas.members import OtherMembers
 from twistedkv.quotas.report import Report
+from twistedkv.scheduling.turns import Slicer
 from twistedkv.server.core.proposals import Proposer
 from twistedkv.server.core.reads import ReadIndexQueue
 from twistedkv.server.replies import ResponseHeaders, replying
@@ -22,7 +23,6 @@ from twistedkv.state.auth.caller import Caller, header_of
 from twistedkv.state.auth.store import ROOT
 from twistedkv.state.cluster.levels import QUOTAS
 from twistedkv.state.cluster.quotas import LIMITS, PREFIX_LIMITS, USER_LIMITS, limits_of, quota_entry
-from twistedkv.turns import Slicer
 
 MAX_QUOTAS = 1_000  # of prefixes and users together
 MAX_SUBJECT_BYTES: Final = 512  # of a prefix or a user's name, which is part of a record's key

@@ -14,6 +14,7 @@ from twistedkv.protocols.peer.interfaces import Transport
 from twistedkv.protocols.peer.receiver import Receiver
 from twistedkv.protocols.sockets.writebatch import WriteBatch
 from twistedkv.raft.node import RaftNode
+from twistedkv.scheduling.turns import Slicer
 from twistedkv.server.core.leaseclock import LeaseClock
 from twistedkv.server.core.proposals import Proposals, Proposer
 from twistedkv.server.core.readmemory import ReadMemory
@@ -31,7 +32,6 @@ from twistedkv.server.versions.v2guard import V2Guard
 from twistedkv.server.waiters import ApplyWait, RequestWaiters
 from twistedkv.server.watch.hub import WatchHub
 from twistedkv.state.cluster.members import Membership
-from twistedkv.turns import Slicer
 
 
 @dataclass(frozen=True, slots=True)

@@ -14,8 +14,8 @@ from twisted.logger import Logger
 
 from twistedkv.protocols.http import PAGE_NOT_FOUND, Answer, error_text, not_allowed
 from twistedkv.protocols.peer.interfaces import HeaderFields, Reply
+from twistedkv.scheduling.deferreds import all_of
 from twistedkv.server.parts import Cluster
-from twistedkv.waiting.deferreds import all_of
 
 MAX_BODY_BYTES: Final = 64 * 1024  # a request has about 20 bytes
 

@@ -19,7 +19,7 @@ from twistedkv.pb.membership_pb2 import ClusterMemberAttrSetRequest
 from twistedkv.pb.raft_internal_pb2 import InternalAuthenticateRequest, InternalRaftRequest
 from twistedkv.pb.raft_pb2 import ConfChange
 from twistedkv.raft.messages import SnapshotMeta
-from twistedkv.slices import Steps
+from twistedkv.scheduling.slices import Steps
 from twistedkv.state.auth.caller import identified
 from twistedkv.state.auth.checks import PermissionChecker, auth_field
 from twistedkv.state.auth.store import AuthStore

@@ -19,7 +19,7 @@ from twistedkv.pb.encode import (
     range_end,
     txn_response_head,
 )
-from twistedkv.slices import SliceSize, Steps
+from twistedkv.scheduling.slices import SliceSize, Steps
 from twistedkv.storage.mvcc.chunks import Chunk, length
 from twistedkv.storage.mvcc.ranges import Selection, encoded
 

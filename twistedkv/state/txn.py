@@ -15,7 +15,7 @@ from typing import Any, Final
 from twistedkv.errors import CompactedError, FutureRevisionError, KeyNotFoundError, TooManyOpsError
 from twistedkv.pb.encode import one_pair_body, revision_header, txn_put
 from twistedkv.pb.rpc_pb2 import Compare, DeleteRangeRequest, PutRequest, RangeRequest
-from twistedkv.slices import Steps
+from twistedkv.scheduling.slices import Steps
 from twistedkv.state.keyset import KeySet
 from twistedkv.state.lease import Lessor
 from twistedkv.state.operations import Operation, Transaction

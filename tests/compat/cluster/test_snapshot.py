@@ -39,9 +39,9 @@ from twistedkv.raft.config import RaftConfig
 from twistedkv.raft.log import RaftLog
 from twistedkv.raft.messages import HardState, MessageType, Role, Snapshot
 from twistedkv.raft.node import RaftNode
+from twistedkv.scheduling.slices import at_once
 from twistedkv.server.etcdfiles.writer import StateCopy
 from twistedkv.server.snapshot.load import examine_snapshot, load_state, read_snapshot
-from twistedkv.slices import at_once
 from twistedkv.state.apply import Loaded
 from twistedkv.state.cluster.members import MemberInfo, bootstrap_changes, promotion
 from twistedkv.state.v2.clusternodes import add_member, remove_member, set_attributes, set_version, update_member

@@ -14,8 +14,8 @@ from twistedkv.pb.etcdserver_pb2 import Request
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.pb.rpc_pb2 import PutRequest
 from twistedkv.raft.messages import Entry, HardState
+from twistedkv.scheduling.slices import Steps
 from twistedkv.server.core.reactions import Reactions
-from twistedkv.slices import Steps
 from twistedkv.state.apply import Applier, Loaded
 from twistedkv.state.operations import Transaction
 from twistedkv.state.responses import ApplyResult

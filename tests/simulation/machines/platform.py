@@ -21,19 +21,19 @@ from twistedkv.app.platform import Platform
 from twistedkv.config.options import Config
 from twistedkv.raft.config import RaftConfig
 from twistedkv.raft.refill import Refill
+from twistedkv.scheduling.slices import SliceSize
+from twistedkv.scheduling.turns import Slicer
 from twistedkv.server.backup.archive import Archive
 from twistedkv.server.bootstrap.founding import Founding
 from twistedkv.server.builder import MemberStorage, build_member
 from twistedkv.server.diagnosis.rehearsals import Job
 from twistedkv.server.diagnosis.trial import restore_newest
 from twistedkv.server.member import Member
-from twistedkv.slices import SliceSize
 from twistedkv.storage.encryption.sources import read_keyring
 from twistedkv.storage.keyring import Keyring
 from twistedkv.storage.memory import MemoryBackend
 from twistedkv.storage.wal.directory import WALDirectory
 from twistedkv.storage.wal.files import DamagedEndError, Recovered, WALDamagedError
-from twistedkv.turns import Slicer
 
 
 class SimulatedPlatform(Platform):

@@ -8,7 +8,7 @@ from sqlalchemy import event
 
 from tests.support.storage.databases import WithBackend
 from twistedkv.pb.etcdserver_pb2 import Request
-from twistedkv.slices import SliceSize, at_once
+from twistedkv.scheduling.slices import SliceSize, at_once
 from twistedkv.state.v2.large import apply_in_slices
 from twistedkv.state.v2.records import record_changes, records_of
 from twistedkv.state.v2.tree import V2Store

@@ -41,7 +41,7 @@ while :; do wait; done
 _FAILING_COMMANDS = """
 from twisted.internet import reactor, threads
 from twistedkv.cli import programs, session
-from twistedkv.waiting.commands import run_command
+from twistedkv.scheduling.commands import run_command
 def check():
     return {run_command(["sh", "-c", "true & exit 3"], timeout_s=600).returncode for _ in range(30)}
 async def work():

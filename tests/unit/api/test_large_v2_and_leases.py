@@ -18,10 +18,10 @@ from twistedkv.api.v2.interfaces import V2Request
 from twistedkv.errors import PermissionDeniedError
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.auth_pb2 import Permission
+from twistedkv.scheduling.slices import SliceSize
 from twistedkv.server.core import readmemory
 from twistedkv.server.lease.keys import LeaseKeys
 from twistedkv.server.tasks.background import peer_site
-from twistedkv.slices import SliceSize
 from twistedkv.state.v2.auth import ENABLED
 from twistedkv.storage.backend import Bucket
 

@@ -16,8 +16,8 @@ from twistedkv.errors import NotServingError
 from twistedkv.pb.health_pb2 import HealthCheckRequest, HealthCheckResponse
 from twistedkv.protocols.httpserver import HTTP1Server
 from twistedkv.protocols.sockets.writebatch import WriteBatch
+from twistedkv.scheduling.turns import Slicer
 from twistedkv.server.metrics.metrics import Metrics
-from twistedkv.turns import Slicer
 
 
 class StandbyAnswerTests(SynchronousTestCase):

@@ -13,7 +13,7 @@ from tests import ROOT
 # The rooms of a package, from the lowest to the highest. A module imports from its own room and from those before it.
 # The modules and folders of a package that are not listed are above those that are, and may import each other.
 ORDER = {
-    "twistedkv": "errors fairness fileaccess privatefiles reactor slices turns waiting gocompat pb config raft storage "
+    "twistedkv": "errors files scheduling gocompat pb config raft storage "
     "plugins state protocols client keyspace server quotas admin api console app cli embed testing",
     "twistedkv.storage": "optional backend checksums keyring columns interfaces urls paging previous mvcc wal sql "
     "mysql postgresql",
@@ -26,8 +26,8 @@ ORDER = {
     "revoking service joining builder",
 }
 PURE = (
-    "errors fairness slices gocompat pb raft state storage.mvcc protocols.http protocols.http1 protocols.http2 "
-    "protocols.grpc"
+    "errors scheduling.fairness scheduling.slices gocompat pb raft state storage.mvcc protocols.http protocols.http1 "
+    "protocols.http2 protocols.grpc"
 )
 _IMPURE = {"twisted", "sqlalchemy", "ssl", "OpenSSL", "os", "time", "socket", "threading", "random"}
 _MAX_MODULES = 15

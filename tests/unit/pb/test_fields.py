@@ -26,7 +26,7 @@ from twistedkv.pb.rpc_pb2 import (
 )
 from twistedkv.raft import messages as raft
 from twistedkv.raft.wire import decode_message, encode_message
-from twistedkv.slices import SLICE, at_once
+from twistedkv.scheduling.slices import SLICE, at_once
 from twistedkv.state.lease import Lessor
 from twistedkv.state.operations import Transaction
 from twistedkv.state.responses import ApplyResult

@@ -28,7 +28,7 @@ from twistedkv.protocols.parts import PIECE_BYTES
 from twistedkv.protocols.port import HTTPPort
 from twistedkv.protocols.rpc import Peer
 from twistedkv.protocols.sockets.writebatch import MAX_AT_ONCE, WriteBatch
-from twistedkv.turns import Slicer
+from twistedkv.scheduling.turns import Slicer
 
 TURN_S = 0.001
 PARTS = [bytes([number]) * size for number, size in enumerate((300_000, 0, 1, 16_384, 250_000, 7, 0))]

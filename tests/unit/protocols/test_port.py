@@ -14,7 +14,6 @@ from tests.support.pki import ensure_certificates
 from tests.support.portcase import PortCase
 from tests.support.revocation import revocation_list
 from twistedkv.api.http.site import HTTPSite
-from twistedkv.fairness import MEMBER
 from twistedkv.protocols.http2.limits import WINDOW_S
 from twistedkv.protocols.httpserver import HTTP1Server
 from twistedkv.protocols.port import (
@@ -28,6 +27,7 @@ from twistedkv.protocols.rpc import Peer
 from twistedkv.protocols.tls.contexts import TLSConfig
 from twistedkv.protocols.tls.layer import ClientContext, HandshakeLimiter, ServerContext, TLSTransport
 from twistedkv.protocols.tls.revocation import INTERVAL_S
+from twistedkv.scheduling.fairness import MEMBER
 
 
 class Draining(Recorder):

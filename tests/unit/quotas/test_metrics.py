@@ -14,7 +14,7 @@ from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.auth_pb2 import Permission
 from twistedkv.pb.quotas_pb2 import Quota, SetQuotaRequest
 from twistedkv.quotas import metrics
-from twistedkv.turns import Slicer
+from twistedkv.scheduling.turns import Slicer
 
 
 class QuotaMetricsTests(SynchronousTestCase):

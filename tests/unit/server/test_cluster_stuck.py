@@ -17,11 +17,11 @@ from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.pb.rpc_pb2 import LeaseGrantRequest, PutRequest
 from twistedkv.raft import state
 from twistedkv.raft.messages import Role
+from twistedkv.scheduling.slices import SliceSize
 from twistedkv.server.core import proposals, reads
 from twistedkv.server.lease.primary import PrimaryLessor
 from twistedkv.server.membership.transfer import hand_over, transfer
 from twistedkv.server.persistence import database, walcompaction, walwriter, writebehind
-from twistedkv.slices import SliceSize
 from twistedkv.storage.backend import DatabaseUnavailableError
 from twistedkv.storage.mvcc.fetching import Query
 

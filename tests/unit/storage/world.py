@@ -9,7 +9,7 @@ from tests.support.requests import Request
 from tests.support.steps import TINY, answered
 from twistedkv.errors import DuplicateKeyError, KVError
 from twistedkv.pb.rpc_pb2 import CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest
-from twistedkv.slices import SliceSize
+from twistedkv.scheduling.slices import SliceSize
 from twistedkv.state.lease import GrantedLease, Lessor
 from twistedkv.state.operations import Transaction, check_txn, is_read_only
 from twistedkv.state.responses import ApplyResult

@@ -36,8 +36,8 @@ from twistedkv.protocols.grpc.framing import UNITS_S, too_long
 from twistedkv.protocols.http import GATEWAY_JSON, JSON, Answer, Fields, Fixed, Outlet, Responder
 from twistedkv.protocols.rpc import Call, CallObserver, Head, MethodTable, Peer, ServerMethod
 from twistedkv.protocols.status import DEADLINE_EXCEEDED_TEXT, LogFailure, status_of
-from twistedkv.slices import Steps
-from twistedkv.turns import Slicer
+from twistedkv.scheduling.slices import Steps
+from twistedkv.scheduling.turns import Slicer
 
 T = TypeVar("T")
 

@@ -8,8 +8,8 @@ from twisted.internet.defer import Deferred, fail, maybeDeferred
 
 from twistedkv.errors import Code, RPCError, StoppedError
 from twistedkv.pb.rpc_pb2 import NOSPACE, AlarmType, RangeRequest
+from twistedkv.scheduling.slices import at_once
 from twistedkv.server.member import Member
-from twistedkv.slices import at_once
 
 _ANY_KEY = RangeRequest(key=b"\0", range_end=b"\0", count_only=True)
 _LOG_UNAVAILABLE = "the log's database is unavailable; the member's log says why"

@@ -20,7 +20,7 @@ from twistedkv.api.http.jsonpb import MAX_NESTING, codec_of
 from twistedkv.gocompat.jsonparse import JSONError, first_value_in_steps
 from twistedkv.pb.fields import field_at
 from twistedkv.protocols.parts import Part, take
-from twistedkv.slices import SliceSize, Steps, drained, in_slices
+from twistedkv.scheduling.slices import SliceSize, Steps, drained, in_slices
 
 M = TypeVar("M", bound=Message)
 T = TypeVar("T")

@@ -25,7 +25,7 @@ from twistedkv.pb.kv_pb2 import KeyValue
 from twistedkv.pb.methods import DELETE_RANGE, TXN
 from twistedkv.pb.rpc_pb2 import Compare
 from twistedkv.protocols.http import JSON, Answer, Fields
-from twistedkv.slices import Steps
+from twistedkv.scheduling.slices import Steps
 from twistedkv.storage.mvcc.chunks import pieces
 from twistedkv.storage.mvcc.fetching import pairs_of
 from twistedkv.storage.mvcc.levels import Page

@@ -26,12 +26,12 @@ from twistedkv.errors import (
     RPCError,
     UserEmptyError,
 )
-from twistedkv.fairness import Client, client_of
 from twistedkv.pb.methods import AUTHENTICATE, LEASE_KEEP_ALIVE, RANGE, Method, Q, R
 from twistedkv.pb.rpc_pb2 import AuthenticateRequest, RangeRequest
 from twistedkv.protocols.http import Answer, Outlet
 from twistedkv.protocols.rpc import NEEDS_LEADER, Call, CallObserver, Cost, Head, Login, MethodTable, Peer
 from twistedkv.protocols.status import LogFailure, for_client
+from twistedkv.scheduling.fairness import Client, client_of
 from twistedkv.server.auth.passwords import Passwords
 from twistedkv.state.auth.caller import NOBODY
 from twistedkv.state.auth.store import AuthStore

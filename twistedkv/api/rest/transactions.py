@@ -24,10 +24,10 @@ from twistedkv.pb.methods import TXN
 from twistedkv.pb.rpc_pb2 import Compare
 from twistedkv.protocols.http import JSON, Answer, Fields
 from twistedkv.protocols.parts import Part, take_fields
+from twistedkv.scheduling.slices import Steps, at_once
+from twistedkv.scheduling.turns import Slicer
 from twistedkv.server.core.readmemory import ReadMemory, Reservation
-from twistedkv.slices import Steps, at_once
 from twistedkv.storage.mvcc.store import Store
-from twistedkv.turns import Slicer
 
 _EXAMPLE: Final = '{"if": [{"key": "a", "value": "1"}], "then": [{"op": "put", "key": "a", "value": "2"}], "else": []}'
 _LISTS: Final = ("if", "then", "else")

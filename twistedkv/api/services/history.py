@@ -18,9 +18,9 @@ from twistedkv.pb.history_pb2 import AuthorsRequest, AuthorsResponse, TimesReque
 from twistedkv.pb.methods import AUTHORS, TIMES
 from twistedkv.pb.rpc_pb2 import RangeRequest
 from twistedkv.protocols.rpc import Call, ServerMethod
+from twistedkv.scheduling.slices import Steps
 from twistedkv.server.persistence.database import MemberDatabase
 from twistedkv.server.replies import ResponseHeaders, replying, with_database
-from twistedkv.slices import Steps
 from twistedkv.storage.backend import MAX_MAIN, Backend, TimedBackend
 from twistedkv.storage.mvcc.fetching import Query, RevisionGoneError
 from twistedkv.storage.mvcc.store import Store

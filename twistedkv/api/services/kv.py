@@ -22,11 +22,11 @@ from twistedkv.protocols.rpc import Call, ServerMethod
 from twistedkv.quotas.inflight import WriteWaiter
 from twistedkv.quotas.prefixes import PrefixLimits
 from twistedkv.raft.node import RaftNode
+from twistedkv.scheduling.slices import Steps, at_once
 from twistedkv.server.core.proposals import Proposer
 from twistedkv.server.core.reads import ReadIndexQueue
 from twistedkv.server.persistence.quota import Quota
 from twistedkv.server.replies import answer_when
-from twistedkv.slices import Steps, at_once
 from twistedkv.state.apply import Applier
 from twistedkv.state.auth.caller import header_of
 from twistedkv.state.oldreads import nest, reads_old_revision, unnest

@@ -22,6 +22,8 @@ from twistedkv.pb.encode import prefixed
 from twistedkv.pb.methods import LEASE_GRANT, LEASE_KEEP_ALIVE, LEASE_LEASES, LEASE_REVOKE, LEASE_TIME_TO_LIVE
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.protocols.rpc import Call, ServerMethod
+from twistedkv.scheduling.slices import Steps, at_once, drained
+from twistedkv.scheduling.turns import Slicer
 from twistedkv.server.core.leaseclock import LeaseClock
 from twistedkv.server.core.proposals import Proposer
 from twistedkv.server.core.readmemory import ReadMemory, Reservation
@@ -31,10 +33,8 @@ from twistedkv.server.lease.keys import LeaseKeys
 from twistedkv.server.lease.timetolive import TimeToLive
 from twistedkv.server.persistence.quota import Quota
 from twistedkv.server.replies import ResponseHeaders, answer_when
-from twistedkv.slices import Steps, at_once, drained
 from twistedkv.state.apply import Applier
 from twistedkv.state.auth.caller import Caller, header_of
-from twistedkv.turns import Slicer
 
 # Tags of InternalRaftRequest's fields. See twistedkv.api.services.kv for why requests are decoded as part of the entry.
 _GRANT, _REVOKE = b"\x42", b"\x4a"

@@ -22,10 +22,10 @@ from twistedkv.pb.encode import RANGE_PAIRS, range_end, varint
 from twistedkv.pb.methods import RANGE_STREAM
 from twistedkv.pb.rpc_pb2 import RangeRequest
 from twistedkv.protocols.rpc import Call, ServerMethod
+from twistedkv.scheduling.slices import Steps
 from twistedkv.server.core.readmemory import Ledger
 from twistedkv.server.core.reads import ReadIndexQueue
 from twistedkv.server.replies import ResponseHeaders, answer_when, until_writable
-from twistedkv.slices import Steps
 from twistedkv.state.apply import Applier
 from twistedkv.state.operations import check_range
 from twistedkv.storage.mvcc.chunks import length

@@ -21,19 +21,19 @@ from twisted.python.failure import Failure
 
 from twistedkv.api.access import Identify
 from twistedkv.errors import CompactedError, NoDatabaseError
-from twistedkv.fairness import Client, Contention, FairQueue
 from twistedkv.pb.rpc_pb2 import RangeRequest
 from twistedkv.protocols.rpc import Call
+from twistedkv.scheduling.fairness import Client, Contention, FairQueue
+from twistedkv.scheduling.slices import Steps, asking
+from twistedkv.scheduling.turns import Slicer
 from twistedkv.server.core.readmemory import ReadMemory, Reservation
 from twistedkv.server.persistence.database import MemberDatabase
 from twistedkv.server.persistence.sweeper import Sweeper, installed_in
 from twistedkv.server.replies import with_database
-from twistedkv.slices import Steps, asking
 from twistedkv.state.apply import Applier
 from twistedkv.storage.backend import Backend, DamagedError
 from twistedkv.storage.mvcc.fetching import Query, RevisionGoneError, RowsGoneError
 from twistedkv.storage.mvcc.sizes import bytes_to_read
-from twistedkv.turns import Slicer
 
 T = TypeVar("T")
 

@@ -21,10 +21,10 @@ from twistedkv.api.v2.access import V2AccessControl
 from twistedkv.api.v2.authstore import V2AuthStore
 from twistedkv.api.v2.interfaces import UNAUTHORIZED, V2Request, json_fields
 from twistedkv.protocols.http import JSON, Answer, Refusal, not_allowed, sized, sized_parts
-from twistedkv.slices import Steps
+from twistedkv.scheduling.slices import Steps
+from twistedkv.scheduling.turns import Slicer
 from twistedkv.state.v2 import auth as v2auth
 from twistedkv.state.v2.auth import V2AuthError, V2Role, V2User
-from twistedkv.turns import Slicer
 
 _INVALID_PATH: Final = Answer(400, JSON, b'{"message":"Invalid path"}')
 

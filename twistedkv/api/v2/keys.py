@@ -28,7 +28,6 @@ from twistedkv.api.v2.json import KEYS_PREFIX, event_json, listing_json, without
 from twistedkv.api.v2.parameters import NAMES, KeyRequest, expiration_ns, parse_key_request
 from twistedkv.api.v2.watch import KeyWatch
 from twistedkv.errors import KVError
-from twistedkv.fairness import Client
 from twistedkv.gocompat.forms import FormError, FormReader
 from twistedkv.pb.encode import prefixed
 from twistedkv.pb.etcdserver_pb2 import Request
@@ -36,15 +35,16 @@ from twistedkv.protocols.http import Answer, Fields, Outlet, field_of, not_allow
 from twistedkv.protocols.rpc import Peer
 from twistedkv.protocols.status import for_client
 from twistedkv.raft.node import RaftNode
+from twistedkv.scheduling.fairness import Client
+from twistedkv.scheduling.slices import Steps
+from twistedkv.scheduling.turns import Slicer
 from twistedkv.server.core.proposals import Proposer
 from twistedkv.server.core.readmemory import ReadMemory, Reservation
 from twistedkv.server.core.reads import ReadIndexQueue
-from twistedkv.slices import Steps
 from twistedkv.state.v2.errors import V2Code, V2Error
 from twistedkv.state.v2.events import Action, V2Event
 from twistedkv.state.v2.requests import ValueSet
 from twistedkv.state.v2.tree import V2Store
-from twistedkv.turns import Slicer
 
 METHODS: Final = ("HEAD", "GET", "PUT", "POST", "DELETE")
 READS: Final = ("HEAD", "GET")

@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 
 from twisted.logger import Logger
 
-from twistedkv.privatefiles import OTHERS, keep_private, make_directory
+from twistedkv.files.private import OTHERS, keep_private, make_directory
 
 LOCK_NAME = "lock"
 CONTENT = frozenset({LOCK_NAME, "fixtures", "incoming", "pki", "wal", "wal.new"})  # created by a member

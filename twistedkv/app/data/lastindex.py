@@ -14,9 +14,9 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 
 from twistedkv.app.data.directory import DATABASE_NAME
-from twistedkv.privatefiles import replace_file
+from twistedkv.files.private import replace_file
+from twistedkv.scheduling.periodic import PeriodicTask
 from twistedkv.server.persistence.worker import StorageWorker
-from twistedkv.waiting.periodic import PeriodicTask
 
 INTERVAL_S: Final = 10.0
 STOP_S: Final = 2.0  # for the last write; without it, the file has the index of up to one interval ago

@@ -8,11 +8,11 @@ from twisted.internet.defer import CancelledError
 from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 
+from twistedkv.scheduling.periodic import PeriodicCall
+from twistedkv.scheduling.repeatederror import RepeatedError
 from twistedkv.server.persistence.worker import StorageWorker
 from twistedkv.storage.mvcc.store import Store
 from twistedkv.storage.sql.log.keyreplica import KeyReplica, ReplicaError
-from twistedkv.waiting.periodic import PeriodicCall
-from twistedkv.waiting.repeatederror import RepeatedError
 
 INTERVAL_S: Final = 0.5  # between updates
 

@@ -19,7 +19,7 @@ from twistedkv.app.pki.files.directory import CertificateFileError
 from twistedkv.app.pki.files.shared import STATEMENT_TIMEOUT_S, shared_authority
 from twistedkv.app.pki.restoring import RestoredTrust, Sources, plan_trust
 from twistedkv.config.options import Config
-from twistedkv.privatefiles import make_directory, replace_file
+from twistedkv.files.private import make_directory, replace_file
 from twistedkv.server.backup.archive import Archive, no_progress
 from twistedkv.server.backup.location import Location
 from twistedkv.server.backup.manual import snapshot_at

@@ -8,7 +8,7 @@ from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 
 from twistedkv.app.data.directory import DataDirectory
-from twistedkv.privatefiles import make_directory
+from twistedkv.files.private import make_directory
 from twistedkv.storage.backend import BackendError, DatabaseInUseError
 from twistedkv.storage.wal.base import WALLocation
 from twistedkv.storage.wal.format import Recovered

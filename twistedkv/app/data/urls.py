@@ -16,7 +16,7 @@ from twisted.plugin import getPlugins
 
 from twistedkv import plugins
 from twistedkv.app.data.directory import DATABASE_NAME
-from twistedkv.privatefiles import replace_file
+from twistedkv.files.private import replace_file
 from twistedkv.storage.backend import Backend, BackendError
 from twistedkv.storage.capabilities import Capabilities
 from twistedkv.storage.interfaces import IStoragePlugin

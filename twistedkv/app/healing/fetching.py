@@ -21,13 +21,13 @@ from twistedkv.raft import sharing
 from twistedkv.raft.log import RaftLog
 from twistedkv.raft.messages import Message, Ready, Snapshot, SnapshotMeta
 from twistedkv.raft.refill import Refill
+from twistedkv.scheduling.deferreds import DeferredGroup, first_of
 from twistedkv.server.metrics.metrics import Metrics
 from twistedkv.server.persistence.worker import StorageWorker
 from twistedkv.server.snapshot.load import examine_snapshot
 from twistedkv.server.snapshot.receiver import IncomingSnapshots, Receiving
 from twistedkv.storage.wal.base import DurableWAL
 from twistedkv.storage.wal.format import Recovered
-from twistedkv.waiting.deferreds import DeferredGroup, first_of
 
 _log = Logger()
 

@@ -32,6 +32,8 @@ from twistedkv.app.platform import Platform
 from twistedkv.config.options import Config
 from twistedkv.errors import MustStopError
 from twistedkv.pb.etcdserver_pb2 import Metadata
+from twistedkv.scheduling.periodic import PeriodicCall
+from twistedkv.scheduling.repeatederror import RepeatedError
 from twistedkv.server.etcdfiles.database import SnapshotDamagedError
 from twistedkv.server.ids import owner_records
 from twistedkv.server.persistence.walownership import CONFIRM_S
@@ -51,8 +53,6 @@ from twistedkv.storage.keyring import Keyring
 from twistedkv.storage.mvcc.moment import MixedStateError
 from twistedkv.storage.wal.base import DurableWAL
 from twistedkv.storage.wal.format import Recovered, WALError
-from twistedkv.waiting.periodic import PeriodicCall
-from twistedkv.waiting.repeatederror import RepeatedError
 
 if TYPE_CHECKING:
     from twistedkv.app.data.preloader import KeyPreloader

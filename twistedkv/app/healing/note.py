@@ -12,7 +12,7 @@ from typing import Final
 from twisted.logger import Logger
 
 from twistedkv.app.data.directory import DATABASE_NAME
-from twistedkv.privatefiles import replace_file
+from twistedkv.files.private import replace_file
 
 NOTE_NAME: Final = f"{DATABASE_NAME}.healing"
 

@@ -40,6 +40,7 @@ from twistedkv.protocols.peer.peers import Peers
 from twistedkv.protocols.peer.receiver import Receiver
 from twistedkv.protocols.sockets.writebatch import WriteBatch
 from twistedkv.protocols.tls.layer import ClientContext, ServerContext
+from twistedkv.scheduling.periodic import PeriodicCall
 from twistedkv.server.auth.tokens import Tokens, open_tokens
 from twistedkv.server.backup.automatic import AutoBackup
 from twistedkv.server.backup.shipping import Shipper
@@ -54,7 +55,6 @@ from twistedkv.server.parts import Host
 from twistedkv.server.tasks.background import BackgroundTasks, data_tasks, peer_site
 from twistedkv.server.tasks.collector import MemberMetrics
 from twistedkv.server.tasks.encryption import KeyChanger
-from twistedkv.waiting.periodic import PeriodicCall
 
 if TYPE_CHECKING:
     from twistedkv.app.data.preloader import KeyPreloader

@@ -18,9 +18,9 @@ from twisted.python.failure import Failure
 
 from twistedkv.api.auditsearch import find_authors
 from twistedkv.errors import TooManyRequestsError
-from twistedkv.privatefiles import opener
+from twistedkv.files.private import opener
+from twistedkv.scheduling.repeatederror import RepeatedError
 from twistedkv.server.persistence.worker import StorageWorker
-from twistedkv.waiting.repeatederror import RepeatedError
 
 MAX_UNWRITTEN_BYTES: Final = 32 << 20  # of lines; enough for more than 100,000 changes
 MAX_SEARCHES: Final = 64  # that wait for the thread

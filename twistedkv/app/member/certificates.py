@@ -19,10 +19,10 @@ from twistedkv.app.pki.files.directory import CertificateFileError
 from twistedkv.app.pki.files.options import why_not_managed
 from twistedkv.app.platform import Platform
 from twistedkv.config.options import Config
+from twistedkv.scheduling.periodic import PeriodicTask
 from twistedkv.storage.backend import BackendError
 from twistedkv.storage.encryption.sources import keyring_of
 from twistedkv.storage.keyring import MissingKeyError
-from twistedkv.waiting.periodic import PeriodicTask
 
 if TYPE_CHECKING:  # slow to import
     from twistedkv.storage.sql.log.dialect import LogDialect

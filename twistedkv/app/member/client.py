@@ -17,7 +17,7 @@ from zope.interface import implementer
 
 from twistedkv.client.transport.endpoints import ConnectError, Endpoint
 from twistedkv.protocols.sockets.loopback import LoopbackEndpoint
-from twistedkv.reactor import Reactor
+from twistedkv.scheduling.reactor import Reactor
 
 Accept = Callable[[], Coroutine[Any, Any, IProtocol]]
 

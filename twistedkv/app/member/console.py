@@ -21,7 +21,7 @@ from twistedkv.pb.rpc_pb2 import AuthStatusRequest
 from twistedkv.protocols.rpc import Peer
 from twistedkv.protocols.tls.certificates import common_name
 from twistedkv.protocols.tls.contexts import TLSConfig
-from twistedkv.reactor import Reactor
+from twistedkv.scheduling.reactor import Reactor
 
 
 class MemberLogin:

@@ -12,7 +12,7 @@ from twisted.logger import Logger
 
 from twistedkv.app.data.directory import DataDirectory, warn_of_other_names
 from twistedkv.config.options import ClusterState, Config
-from twistedkv.reactor import Reactor
+from twistedkv.scheduling.reactor import Reactor
 from twistedkv.storage.wal.directory import WALDirectory
 from twistedkv.storage.wal.disk import Disk
 from twistedkv.storage.wal.files import WAL

@@ -28,9 +28,9 @@ from twistedkv.protocols.rpc import CallObserver, MethodTable, Peer
 from twistedkv.protocols.sockets.writebatch import WriteBatch
 from twistedkv.protocols.tls.issued import INVITATION_NAME
 from twistedkv.protocols.tls.layer import ServerContext
-from twistedkv.reactor import Reactor
+from twistedkv.scheduling.reactor import Reactor
+from twistedkv.scheduling.turns import Slicer
 from twistedkv.server.builder import GRPC_OVERHEAD_BYTES
-from twistedkv.turns import Slicer
 
 _THIS_PROCESS: Final = "this process"  # the purpose of a port without an address
 

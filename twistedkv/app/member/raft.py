@@ -12,9 +12,9 @@ from twisted.logger import Logger
 from twistedkv.config.options import Config
 from twistedkv.protocols.peer.peers import Peers
 from twistedkv.protocols.peer.site import MemberAPI
+from twistedkv.scheduling.periodic import PeriodicCall
 from twistedkv.server.member import Member
 from twistedkv.server.membership.transfer import hand_over
-from twistedkv.waiting.periodic import PeriodicCall
 
 _LINGER_HEARTBEATS: Final = 2  # after a leadership transfer, until the other members have heard from the new leader
 _STALL_CHECK_S: Final = 10.0

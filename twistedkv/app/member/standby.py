@@ -28,7 +28,9 @@ from twistedkv.app.member.ports import ClientPorts
 from twistedkv.app.pki.files.directory import CertificateFileError
 from twistedkv.config.options import Config
 from twistedkv.errors import NotServingError
-from twistedkv.reactor import Reactor
+from twistedkv.scheduling.periodic import PeriodicCall
+from twistedkv.scheduling.reactor import Reactor
+from twistedkv.scheduling.repeatederror import RepeatedError
 from twistedkv.server.metrics.metrics import Metrics
 from twistedkv.server.persistence.worker import StorageWorker
 from twistedkv.state.apply import META_INSTALLED
@@ -38,8 +40,6 @@ from twistedkv.storage.encryption.sources import keyring_of
 from twistedkv.storage.sql.log.dialect import MemberLock
 from twistedkv.storage.sql.log.keyreplica import Decrypt, KeyReplica
 from twistedkv.storage.sql.log.lockmonitor import LockMonitor
-from twistedkv.waiting.periodic import PeriodicCall
-from twistedkv.waiting.repeatederror import RepeatedError
 
 CHECK_INTERVAL_S: Final = 0.5
 RECONNECT_CHECKS: Final = 6  # a process that still runs, but has lost its sessions, has locked the WAL again by then

@@ -17,7 +17,7 @@ from typing import Final
 
 from twisted.internet.interfaces import IReactorTime
 
-from twistedkv.waiting.periodic import PeriodicCall
+from twistedkv.scheduling.periodic import PeriodicCall
 
 MAX_PAUSE_S: Final = 0.01  # after a longer collection, its survivors are frozen
 CHECK_INTERVAL_S: Final = 3600.0  # scanning all objects can take longer than a turn should, so it must be rare

@@ -17,7 +17,7 @@ from types import FrameType
 
 from twisted.internet.error import ReactorNotRunning
 
-from twistedkv.reactor import Reactor
+from twistedkv.scheduling.reactor import Reactor
 
 START_FAILED_STATUS = 2
 HALTED_STATUS = 1  # the member had to stop itself after it had started

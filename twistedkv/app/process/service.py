@@ -25,7 +25,7 @@ from twistedkv.app.process.turns import TurnMonitor
 from twistedkv.app.service import MemberService, assemble_member, explain, use_monotonic_time
 from twistedkv.config.options import Config
 from twistedkv.errors import RemovedError
-from twistedkv.reactor import Reactor
+from twistedkv.scheduling.reactor import Reactor
 
 MAX_STOP_S: Final = 25.0  # less than Kubernetes waits before it kills a process
 # After each system call, the reactor may have to wait this long for the storage thread. Python's default is 5 ms.

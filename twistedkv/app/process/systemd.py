@@ -18,7 +18,7 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.logger import ILogObserver, LogEvent, Logger
 from zope.interface import implementer
 
-from twistedkv.waiting.periodic import PeriodicCall
+from twistedkv.scheduling.periodic import PeriodicCall
 
 JOURNAL: Final = "/run/systemd/journal/socket"
 

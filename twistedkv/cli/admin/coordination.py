@@ -25,7 +25,7 @@ from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import KVError
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.keys import created_at, prefix_end
-from twistedkv.waiting.deferreds import first_of
+from twistedkv.scheduling.deferreds import first_of
 
 _ELECTION_TTL_S: Final = 60  # etcd client/v3/concurrency/session.go, defaultSessionTTL
 

@@ -16,10 +16,10 @@ from twistedkv.client.transport.cafile import authorities_in, ids_of, issuer_ids
 from twistedkv.client.transport.renewal import check_file, save_authorities
 from twistedkv.config.invitations import Token
 from twistedkv.config.redaction import TOKEN_PREFIX
+from twistedkv.files.private import make_directory, replace_file
 from twistedkv.pb.certificates_pb2 import Invitation, RedeemRequest
-from twistedkv.privatefiles import make_directory, replace_file
 from twistedkv.protocols.tls.issued import signing_request
-from twistedkv.reactor import Reactor
+from twistedkv.scheduling.reactor import Reactor
 
 _MAX_LABEL: Final = 63  # characters between the dots of a host name; a token has far more
 _FILE: Final = re.compile(r"[^:]*/[^:/]+")  # an address can only end with a slash

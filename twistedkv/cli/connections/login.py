@@ -26,7 +26,7 @@ from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.endpoints import LOOPBACK_HOSTS, ConnectError, Endpoint
 from twistedkv.errors import AuthFailedError, Code, KVError, PermissionDeniedError, UserEmptyError, UserNotFoundError
 from twistedkv.pb import rpc_pb2 as pb
-from twistedkv.reactor import Reactor
+from twistedkv.scheduling.reactor import Reactor
 
 
 @click.command(cls=Command)

@@ -34,8 +34,8 @@ from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import KVError
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.keys import prefix_end
-from twistedkv.reactor import Reactor
-from twistedkv.waiting.periodic import PeriodicCall
+from twistedkv.scheduling.periodic import PeriodicCall
+from twistedkv.scheduling.reactor import Reactor
 
 _MAX_PROCESS_RATE: Final = 2000.0  # requests per second that one process can send in time
 _REPORT_INTERVAL_S: Final = 0.5

@@ -28,7 +28,7 @@ from twistedkv.keyspace.comparing import REPEATABLE_TXN
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.keys import prefix_range
 from twistedkv.pb.kv_pb2 import Event, KeyValue
-from twistedkv.waiting.periodic import PeriodicCall
+from twistedkv.scheduling.periodic import PeriodicCall
 
 _REPORT_INTERVAL_S: Final = 30.0
 _PAUSE_S: Final = 1.0  # between attempts to reach the destination

@@ -30,7 +30,7 @@ from twistedkv.gocompat.words import split_words
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.keys import prefix_range
 from twistedkv.pb.kv_pb2 import Event
-from twistedkv.reactor import Reactor
+from twistedkv.scheduling.reactor import Reactor
 
 T = TypeVar("T")
 

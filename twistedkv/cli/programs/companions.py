@@ -22,7 +22,7 @@ from contextlib import suppress
 from typing import Any, Final
 
 from twistedkv.cli.programs import family
-from twistedkv.waiting.commands import AWAITED
+from twistedkv.scheduling.commands import AWAITED
 
 # Signals that report a fault or a limit of tkv itself, or that cannot be caught.
 _OURS: Final = ("KILL", "STOP", "CHLD", "SEGV", "BUS", "FPE", "ILL", "TRAP", "SYS", "ABRT", "PIPE", "XFSZ", "XCPU")

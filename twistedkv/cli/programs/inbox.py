@@ -18,8 +18,8 @@ from twistedkv.cli.programs.companions import CAUGHT_SIGNALS
 from twistedkv.cli.programs.program import STOP_SIGNALS, Program
 from twistedkv.cli.programs.reaping import reaping_orphans
 from twistedkv.cli.programs.terminal import foreground_group, suspend
-from twistedkv.reactor import Reactor
-from twistedkv.waiting.deferreds import first_of
+from twistedkv.scheduling.deferreds import first_of
+from twistedkv.scheduling.reactor import Reactor
 
 _SUSPENDING: Final = frozenset({signal.SIGTSTP, signal.SIGTTIN, signal.SIGTTOU})
 # These do not end a process by default. Only BSD and macOS have SIGINFO.

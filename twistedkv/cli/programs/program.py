@@ -27,9 +27,9 @@ from twistedkv.cli.failures import CommandError
 from twistedkv.cli.programs.companions import Companions
 from twistedkv.cli.programs.family import Family, Process, child_process, send
 from twistedkv.cli.programs.terminal import foreground_group, take_back_terminal
-from twistedkv.reactor import Reactor
-from twistedkv.waiting.commands import AWAITED
-from twistedkv.waiting.deferreds import DeferredGroup
+from twistedkv.scheduling.commands import AWAITED
+from twistedkv.scheduling.deferreds import DeferredGroup
+from twistedkv.scheduling.reactor import Reactor
 
 KILL_AFTER_S: Final = 5
 STOP_SIGNALS: Final = (signal.SIGTERM, signal.SIGINT, signal.SIGQUIT)

@@ -11,8 +11,8 @@ from typing import Final
 
 from twisted.internet.interfaces import IDelayedCall
 
-from twistedkv.reactor import Reactor
-from twistedkv.waiting.commands import AWAITED
+from twistedkv.scheduling.commands import AWAITED
+from twistedkv.scheduling.reactor import Reactor
 
 _PR_SET_CHILD_SUBREAPER: Final = 36  # linux/prctl.h
 _RETRY_S: Final = 0.05

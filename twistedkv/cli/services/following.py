@@ -23,8 +23,8 @@ from twistedkv.config.redaction import without_secrets
 from twistedkv.errors import KVError, PermissionDeniedError
 from twistedkv.pb.keys import prefix_range
 from twistedkv.pb.rpc_pb2 import WatchCreateRequest
-from twistedkv.waiting.deferreds import first_of
-from twistedkv.waiting.repeatederror import RepeatedError
+from twistedkv.scheduling.deferreds import first_of
+from twistedkv.scheduling.repeatederror import RepeatedError
 
 MAX_SETTLE_S: Final = 5.0  # keys that keep changing are used after this time, or four times --settle if that is longer
 _PAUSES_S: Final = (1.0, 2.0, 4.0, 8.0, 15.0)  # before each further attempt

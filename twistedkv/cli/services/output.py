@@ -25,10 +25,10 @@ from twisted.internet.task import deferLater
 from twistedkv.cli.failures import CommandError, Status
 from twistedkv.cli.programs import Program
 from twistedkv.cli.services.following import say
-from twistedkv.fileaccess import Access
-from twistedkv.privatefiles import OTHERS, creating, overwrite_file, sync_directory
-from twistedkv.reactor import Reactor
-from twistedkv.waiting.deferreds import first_of
+from twistedkv.files.access import Access
+from twistedkv.files.private import OTHERS, creating, overwrite_file, sync_directory
+from twistedkv.scheduling.deferreds import first_of
+from twistedkv.scheduling.reactor import Reactor
 
 _TEMPORARY_DIRECTORIES: Final = ("/tmp", "/dev/shm")  # after $TMPDIR; a read-only container can still write the last
 

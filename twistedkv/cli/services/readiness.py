@@ -16,8 +16,8 @@ from twisted.internet.interfaces import IReadDescriptor
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
-from twistedkv.reactor import Reactor
-from twistedkv.waiting.deferreds import DeferredGroup
+from twistedkv.scheduling.deferreds import DeferredGroup
+from twistedkv.scheduling.reactor import Reactor
 
 _VARIABLE: Final = "NOTIFY_SOCKET"
 _READY: Final = b"READY=1"

@@ -23,8 +23,8 @@ from twistedkv.cli.session import connected
 from twistedkv.client.concurrency.checks import Check
 from twistedkv.client.concurrency.registration import Offer, Registrations
 from twistedkv.client.transport.channel import Channel
-from twistedkv.reactor import Reactor
-from twistedkv.waiting.deferreds import first_of
+from twistedkv.scheduling.deferreds import first_of
+from twistedkv.scheduling.reactor import Reactor
 
 _INSTANCE_FLAGS: Final = ("--tag", "--meta", "--weight", "--check")  # and all that begin like these
 

@@ -23,7 +23,7 @@ from twistedkv.client.kv.statuses import STATUSES, entries_in, passing, statuses
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.retry import is_lasting
 from twistedkv.errors import KVError, PermissionDeniedError
-from twistedkv.waiting.deferreds import first_of
+from twistedkv.scheduling.deferreds import first_of
 
 T = TypeVar("T")
 

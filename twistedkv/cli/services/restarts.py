@@ -30,8 +30,8 @@ from twistedkv.client.transport.retry import is_outage
 from twistedkv.errors import KVError, LeaseNotFoundError, PermissionDeniedError
 from twistedkv.pb.methods import TXN
 from twistedkv.pb.rpc_pb2 import TxnRequest
-from twistedkv.reactor import Reactor
-from twistedkv.waiting.deferreds import DeferredGroup, first_of
+from twistedkv.scheduling.deferreds import DeferredGroup, first_of
+from twistedkv.scheduling.reactor import Reactor
 
 RESTARTS: Final = "service-restarts/"
 TURN_TTL_S: Final = 10  # how long the others wait for a tkv that was killed during its turn

@@ -33,7 +33,7 @@ from twistedkv.cli.session import run_connected
 from twistedkv.cli.terminal import printable
 from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import KVError
-from twistedkv.waiting.deferreds import first_of
+from twistedkv.scheduling.deferreds import first_of
 
 # Whoever may write a key must not be able to run code by it, or to redirect the program's traffic.
 _PROTECTED: Final = re.compile(

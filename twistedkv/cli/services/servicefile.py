@@ -26,8 +26,8 @@ from twistedkv.client.concurrency.checks import Check, in_thread
 from twistedkv.client.concurrency.registration import Offer
 from twistedkv.client.kv.instances import Instance
 from twistedkv.gocompat.durations import parse_duration_s
-from twistedkv.reactor import Reactor
-from twistedkv.waiting.repeatederror import RepeatedError
+from twistedkv.scheduling.reactor import Reactor
+from twistedkv.scheduling.repeatederror import RepeatedError
 
 MAX_FILE_BYTES: Final = 4 << 20
 MAX_CHECKS: Final = 32  # of an instance

@@ -39,7 +39,7 @@ from twistedkv.pb.kv_pb2 import KeyValue
 from twistedkv.pb.methods import Method, Q, R
 from twistedkv.pb.rpc_pb2 import Compare, RequestOp
 from twistedkv.protocols.tls.contexts import TLSConfig
-from twistedkv.waiting.durations import in_seconds
+from twistedkv.scheduling.durations import in_seconds
 
 T = TypeVar("T")
 

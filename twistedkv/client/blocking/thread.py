@@ -16,7 +16,7 @@ from twisted.internet.defer import CancelledError, Deferred, maybeDeferred
 
 from twistedkv.client.asyncioreactor import LoopReactor
 from twistedkv.client.awaitable import Iteration
-from twistedkv.waiting.durations import in_seconds
+from twistedkv.scheduling.durations import in_seconds
 
 T = TypeVar("T")
 

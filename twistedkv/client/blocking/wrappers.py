@@ -30,7 +30,7 @@ from twistedkv.client.transport.retry import is_outage
 from twistedkv.errors import KVError
 from twistedkv.pb.kv_pb2 import KeyValue
 from twistedkv.pb.rpc_pb2 import Compare
-from twistedkv.waiting.durations import in_seconds
+from twistedkv.scheduling.durations import in_seconds
 
 T = TypeVar("T")
 Wrapped = TypeVar("Wrapped", Changes, Lease, Lock, Leading, Registration)

@@ -19,7 +19,7 @@ from twistedkv.client.transport.retry import LASTING, is_outage
 from twistedkv.errors import KVError, QuotaExceededError
 from twistedkv.pb.keys import as_bytes, created_at
 from twistedkv.pb.rpc_pb2 import Compare
-from twistedkv.waiting.deferreds import first_of
+from twistedkv.scheduling.deferreds import first_of
 
 T = TypeVar("T")
 

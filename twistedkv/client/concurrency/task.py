@@ -16,7 +16,7 @@ from twistedkv.client.concurrency.lease import Lease
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.retry import is_lasting
 from twistedkv.errors import Code, KVError, QuotaExceededError
-from twistedkv.waiting.deferreds import DeferredGroup
+from twistedkv.scheduling.deferreds import DeferredGroup
 
 _FIRST_PAUSE_S: Final = 0.1  # after a failed attempt; doubled each time
 _LONGEST_PAUSE_S: Final = 2.0

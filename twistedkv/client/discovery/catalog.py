@@ -26,7 +26,7 @@ from twistedkv.pb.keys import prefix_range
 from twistedkv.pb.kv_pb2 import Event, KeyValue
 from twistedkv.pb.methods import RANGE
 from twistedkv.pb.rpc_pb2 import RangeRequest
-from twistedkv.waiting.deferreds import DeferredGroup, first_of
+from twistedkv.scheduling.deferreds import DeferredGroup, first_of
 
 MAX_EMPTY_SERVICES: Final = 10_000  # whose last index is remembered
 PERMISSION_CHECK_S: Final = 30.0  # how often a missing permission for the statuses is tried again

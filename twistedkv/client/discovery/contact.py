@@ -19,7 +19,7 @@ from twistedkv.client.transport.retry import LASTING
 from twistedkv.errors import KVError
 from twistedkv.pb.methods import RANGE
 from twistedkv.pb.rpc_pb2 import RangeRequest
-from twistedkv.waiting.deferreds import DeferredGroup
+from twistedkv.scheduling.deferreds import DeferredGroup
 
 PROBE_INTERVAL_S: Final = 1.0
 _PROBE_TIMEOUT_S: Final = 2.0  # the channel then gives up the silent connection, and the watches resume on another one

@@ -13,7 +13,7 @@ from twistedkv.client.transport.channel import Channel
 from twistedkv.pb.keys import prefix_range
 from twistedkv.pb.kv_pb2 import Event
 from twistedkv.pb.rpc_pb2 import WatchCreateRequest
-from twistedkv.waiting.deferreds import first_of
+from twistedkv.scheduling.deferreds import first_of
 
 MAX_HOLD_S: Final = 0.5  # etcd's gRPC proxy does not answer a request for progress, nor etcd while it catches up
 MAX_HELD_EVENTS: Final = 100_000

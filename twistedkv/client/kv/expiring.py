@@ -26,7 +26,7 @@ from twistedkv.pb.rpc_pb2 import (
     PutRequest,
     PutResponse,
 )
-from twistedkv.waiting.durations import in_whole_seconds
+from twistedkv.scheduling.durations import in_whole_seconds
 
 Write = TypeVar("Write", PutRequest, DeleteRangeRequest)
 

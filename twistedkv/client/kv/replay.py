@@ -14,8 +14,8 @@ from twistedkv.client.kv.watcher import Watcher, cancel_error
 from twistedkv.client.transport.channel import Channel
 from twistedkv.pb.kv_pb2 import Event
 from twistedkv.pb.rpc_pb2 import WatchCreateRequest
-from twistedkv.waiting.deferreds import all_of
-from twistedkv.waiting.periodic import PeriodicCall
+from twistedkv.scheduling.deferreds import all_of
+from twistedkv.scheduling.periodic import PeriodicCall
 
 _PROGRESS_INTERVAL_S: Final = 0.05  # the server ignores requests while the watch is catching up
 _RATION: Final = 1000  # revisions; etcd mvcc/watcher_group.go, watchBatchMaxRevs

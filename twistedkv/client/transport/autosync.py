@@ -80,7 +80,7 @@ class KnownMembers:
         content = {"cluster": self._cluster_id, "current": _urls(self._current), "removed": _urls(self._removed)}
         if self._file is None or content == self._saved:
             return
-        from twistedkv.privatefiles import make_directory, replace_file  # seldom needed
+        from twistedkv.files.private import make_directory, replace_file  # seldom needed
 
         self._saved = content
         with suppress(OSError):

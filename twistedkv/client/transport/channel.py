@@ -45,7 +45,7 @@ from twistedkv.protocols.tls.layer import ClientContext, ReloadingContext
 if TYPE_CHECKING:
     from OpenSSL import SSL
 
-    from twistedkv.reactor import Reactor
+    from twistedkv.scheduling.reactor import Reactor
 
 TIMEOUT_S: Final = 5.0
 CONNECT_TIMEOUT_S: Final = 2.0

@@ -18,7 +18,7 @@ from twisted.internet.base import DelayedCall, ReactorBase
 from twisted.logger import Logger
 
 if TYPE_CHECKING:
-    from twistedkv.reactor import Reactor
+    from twistedkv.scheduling.reactor import Reactor
 
 
 _CHECK_S: Final = 0.25  # by how much setting the system clock can delay a timer

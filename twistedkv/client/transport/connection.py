@@ -16,15 +16,15 @@ from zope.interface import implementer
 
 from twistedkv.client.transport.endpoints import CertificateRevokedError, Endpoint
 from twistedkv.errors import Code, RPCError
-from twistedkv.fairness import MEMBER, Sender
 from twistedkv.pb.methods import RANGE_STREAM, SNAPSHOT
 from twistedkv.protocols.grpc.client import ClientStream, GrpcClientConnection, Metadata, OnEnd, OnMessage, UnaryCall
 from twistedkv.protocols.sockets.writebatch import WriteBatch
 from twistedkv.protocols.tls.layer import ClientContext, open_connection
 from twistedkv.protocols.tls.refusals import HTTP2_REFUSAL
+from twistedkv.scheduling.fairness import MEMBER, Sender
 
 if TYPE_CHECKING:
-    from twistedkv.reactor import Reactor
+    from twistedkv.scheduling.reactor import Reactor
 
 CONNECT_TIMEOUT_S: Final = 10.0
 CALL_TIMEOUT_S: Final = 10.0

@@ -15,7 +15,7 @@ from twistedkv.errors import Code, KVError
 if TYPE_CHECKING:  # Twisted is slow to import, and single calls of the command line do without it
     from twisted.internet.interfaces import IStreamClientEndpoint
 
-    from twistedkv.reactor import Reactor
+    from twistedkv.scheduling.reactor import Reactor
 
 FileName: TypeAlias = str | os.PathLike[str] | None
 

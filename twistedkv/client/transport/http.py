@@ -24,7 +24,7 @@ from twistedkv.client.transport.openssl import FilePolicy, HTTPSOptions, connect
 from twistedkv.errors import Code, RPCError
 from twistedkv.protocols.sockets.transport import ProtocolFactory
 from twistedkv.protocols.tls.contexts import TLSConfig
-from twistedkv.waiting.durations import in_seconds
+from twistedkv.scheduling.durations import in_seconds
 
 FORM: Final = {"Content-Type": "application/x-www-form-urlencoded"}
 _LOST: Final = (ResponseFailed, RequestTransmissionFailed)

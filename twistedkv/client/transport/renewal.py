@@ -22,7 +22,7 @@ from twistedkv.errors import KVError
 from twistedkv.pb.certificates_pb2 import RenewRequest, RenewResponse
 from twistedkv.pb.methods import RENEW, Method, Q, R
 from twistedkv.protocols.tls.contexts import TLSConfig
-from twistedkv.waiting.repeatederror import RepeatedError
+from twistedkv.scheduling.repeatederror import RepeatedError
 
 if TYPE_CHECKING:
     from twisted.internet.defer import Deferred
@@ -225,8 +225,8 @@ def _replace(name: str, content: bytes, like: str = "") -> None:
     Args:
         like: the file that has the access rules, if this one may be missing.
     """
-    from twistedkv.fileaccess import Access
-    from twistedkv.privatefiles import overwrite_file, replace_file
+    from twistedkv.files.access import Access
+    from twistedkv.files.private import overwrite_file, replace_file
 
     path = Path(name).resolve()
     if path.exists() and path.read_bytes() == content:

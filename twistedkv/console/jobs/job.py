@@ -17,7 +17,7 @@ from twistedkv.errors import KVError
 from twistedkv.keyspace.plans.applying import Application, Receipt, UncertainError
 from twistedkv.keyspace.plans.plan import Plan, name_of
 from twistedkv.protocols.status import for_client
-from twistedkv.waiting.deferreds import DeferredGroup
+from twistedkv.scheduling.deferreds import DeferredGroup
 
 CONSOLE_STOPPED: Final = "the console was stopped"
 _ABORTED: Final = f"{CONSOLE_STOPPED} before the cluster responded, so one more transaction may have been applied"

@@ -16,7 +16,7 @@ from twisted.python.failure import Failure
 
 from twistedkv.errors import Code, KVError
 from twistedkv.keyspace.plans.planner import PlanTooLargeError
-from twistedkv.reactor import Reactor
+from twistedkv.scheduling.reactor import Reactor
 
 MAX_PLAN_BYTES: Final = 128_000_000  # of one plan
 MAX_PLANS_BYTES: Final = 192_000_000  # of all plans that are being made, previewed or applied

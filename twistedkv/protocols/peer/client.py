@@ -24,7 +24,7 @@ from twistedkv.protocols.http1.heads import HEAD_END, MAX_HEAD_BYTES
 from twistedkv.protocols.peer.interfaces import Reply
 from twistedkv.protocols.sockets.transport import DirectTransport, tcp_endpoint
 from twistedkv.protocols.tls.layer import ClientContext, open_connection
-from twistedkv.reactor import Reactor
+from twistedkv.scheduling.reactor import Reactor
 
 DIAL_TIMEOUT_S: Final = 5.0
 ANSWER_TIMEOUT_S: Final = 5.0  # for requests that take a member no time

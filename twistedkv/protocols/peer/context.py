@@ -10,7 +10,7 @@ from twistedkv.protocols.peer.client import Dialler
 from twistedkv.protocols.peer.identity import Identity
 from twistedkv.protocols.peer.receiver import PeerObserver, Receiver
 from twistedkv.raft.wire import EntryEncoder
-from twistedkv.reactor import Reactor
+from twistedkv.scheduling.reactor import Reactor
 
 MAX_SENDER_LABELS: Final = 1024
 

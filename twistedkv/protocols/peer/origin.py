@@ -21,7 +21,7 @@ from twistedkv.protocols.http import Refusal
 from twistedkv.protocols.httpserver import HTTP1Connection, HTTP1Server
 from twistedkv.protocols.rpc import Peer
 from twistedkv.protocols.tls.certificates import alternative_names
-from twistedkv.reactor import Reactor
+from twistedkv.scheduling.reactor import Reactor
 
 if TYPE_CHECKING:
     from cryptography import x509

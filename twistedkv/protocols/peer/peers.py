@@ -37,7 +37,7 @@ from twistedkv.protocols.sockets.writebatch import WriteBatch
 from twistedkv.protocols.tls.layer import ClientContext, ServerContext
 from twistedkv.protocols.tls.refusals import http1_refusal
 from twistedkv.raft.messages import Message
-from twistedkv.reactor import Reactor
+from twistedkv.scheduling.reactor import Reactor
 
 TICK_S: Final = ALIVE_INTERVAL_S / 2  # how often streams are checked
 MAX_REMOTES: Final = 64  # members that may get responses although they are not peers yet

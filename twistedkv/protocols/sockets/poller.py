@@ -29,9 +29,9 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
-from twistedkv.fairness import FairQueue, Sender
 from twistedkv.protocols.sockets.writebatch import WriteBatch
-from twistedkv.slices import Steps
+from twistedkv.scheduling.fairness import FairQueue, Sender
+from twistedkv.scheduling.slices import Steps
 
 GROUP: Final = 16  # connections read together; their data is in memory at the same time
 DELIVERED_BYTES: Final = 16 << 10  # at a time; that can be several hundred requests

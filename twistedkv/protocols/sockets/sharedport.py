@@ -20,7 +20,7 @@ from twisted.logger import Logger
 from zope.interface import implementer
 
 from twistedkv.config.addresses import is_wildcard
-from twistedkv.reactor import Reactor
+from twistedkv.scheduling.reactor import Reactor
 
 MAX_ACCEPTS: Final = 32  # connections in one reactor turn
 

@@ -37,12 +37,12 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
-from twistedkv.fairness import MEMBER, Sender, client_of
 from twistedkv.protocols.moves import Moves
 from twistedkv.protocols.sockets.poller import Poller
+from twistedkv.scheduling.fairness import MEMBER, Sender, client_of
 
 if TYPE_CHECKING:
-    from twistedkv.reactor import Reactor
+    from twistedkv.scheduling.reactor import Reactor
 
 READ_BYTES: Final = 65536  # maximum per read, so that other connections get their turn
 CLOSE_TIMEOUT_S: Final = 10.0  # closing waits this long for the peer to read queued data

@@ -17,9 +17,9 @@ from typing import Final, Protocol
 from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 
-from twistedkv.fairness import FairQueue, Sender
-from twistedkv.slices import Steps
-from twistedkv.turns import Slicer
+from twistedkv.scheduling.fairness import FairQueue, Sender
+from twistedkv.scheduling.slices import Steps
+from twistedkv.scheduling.turns import Slicer
 
 MAX_AT_ONCE: Final = 64  # connections
 

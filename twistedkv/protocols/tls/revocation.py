@@ -15,9 +15,9 @@ from twistedkv.protocols.tls.certificates import CertificateRules, foreign_issue
 from twistedkv.protocols.tls.contexts import TLSConfig
 from twistedkv.protocols.tls.layer import ServerContext, TLSTransport
 from twistedkv.protocols.tls.refusals import Origin
-from twistedkv.slices import Steps
-from twistedkv.turns import Slicer
-from twistedkv.waiting.periodic import PeriodicTask
+from twistedkv.scheduling.periodic import PeriodicTask
+from twistedkv.scheduling.slices import Steps
+from twistedkv.scheduling.turns import Slicer
 
 INTERVAL_S: Final = 2.0
 

@@ -38,7 +38,7 @@ from twisted.python.failure import Failure
 from twisted.python.threadpool import ThreadPool
 
 from twistedkv.errors import Code, RPCError, TooManyRequestsError
-from twistedkv.waiting.deferreds import DeferredGroup
+from twistedkv.scheduling.deferreds import DeferredGroup
 
 COST: Final = 10  # Go's bcrypt.DefaultCost: 2**10 rounds
 

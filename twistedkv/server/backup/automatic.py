@@ -36,6 +36,7 @@ from twisted.logger import Logger
 from twistedkv.config.types import Retention
 from twistedkv.errors import KVError
 from twistedkv.raft.node import RaftNode
+from twistedkv.scheduling.periodic import PeriodicTask
 from twistedkv.server.backup.archive import Archive
 from twistedkv.server.backup.changes import write_link
 from twistedkv.server.backup.names import Backup, Base, Link, Taken, positions_of
@@ -50,7 +51,6 @@ from twistedkv.server.persistence.quota import Quota
 from twistedkv.server.persistence.worker import StorageWorker
 from twistedkv.state.apply import META_PARENT
 from twistedkv.storage.backend import BackendError, Bucket
-from twistedkv.waiting.periodic import PeriodicTask
 
 CHECKS_PER_INTERVAL: Final = 20
 MAX_CHECK_S: Final = 60.0  # between two checks of the directory

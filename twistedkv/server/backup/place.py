@@ -11,7 +11,7 @@ from functools import partial
 from pathlib import Path
 from typing import IO, Final, Protocol
 
-from twistedkv.privatefiles import opener, sync_directory
+from twistedkv.files.private import opener, sync_directory
 
 PART_BYTES: Final = 1 << 20  # written and synced at once; meanwhile, a sync of the log on the same disk has to wait
 INCOMPLETE: Final = ".part"  # ends the name of a file until it is verified

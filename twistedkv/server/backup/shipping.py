@@ -23,6 +23,7 @@ from twisted.logger import Logger
 
 from twistedkv.errors import KVError
 from twistedkv.raft.node import RaftNode
+from twistedkv.scheduling.periodic import PeriodicTask
 from twistedkv.server.backup.archive import Archive
 from twistedkv.server.backup.backlog import Backlog
 from twistedkv.server.backup.changes import checksum_of, write_piece
@@ -35,7 +36,6 @@ from twistedkv.server.parts import Cluster
 from twistedkv.server.persistence.timerecorder import TimeRecorder
 from twistedkv.server.persistence.worker import StorageWorker
 from twistedkv.state.apply import Applier
-from twistedkv.waiting.periodic import PeriodicTask
 
 EVERY_S: Final = 10.0
 STEP_IN_S: Final = 3.0  # the last member in line waits this much longer

@@ -24,6 +24,7 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 
 from twistedkv.pb.certificates_pb2 import Record
+from twistedkv.scheduling.periodic import PeriodicTask
 from twistedkv.server.backup.archive import Archive, authority_files
 from twistedkv.server.backup.names import folder_of
 from twistedkv.server.backup.place import BackupError, explained
@@ -34,7 +35,6 @@ from twistedkv.state.apply import FEATURE_LEVEL, Applier
 from twistedkv.state.cluster.levels import FIRST_LEVEL
 from twistedkv.state.cluster.register import Register
 from twistedkv.storage.encryption.streams import AUTHORITY_KEY
-from twistedkv.waiting.periodic import PeriodicTask
 
 CHECK_S: Final = 1.0
 RETRY_S: Final = 2.0

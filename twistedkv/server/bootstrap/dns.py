@@ -28,7 +28,7 @@ from twisted.names.resolve import ResolverChain
 
 from twistedkv.config.options import Config
 from twistedkv.config.urls import InitialCluster, Url, parse_url
-from twistedkv.reactor import Reactor
+from twistedkv.scheduling.reactor import Reactor
 from twistedkv.server.bootstrap.founding import BootstrapError
 
 RESOLVER_FILE: Final = "/etc/resolv.conf"

@@ -26,7 +26,8 @@ from twistedkv.protocols.peer.client import Dialler, PersistentConnection, UrlPi
 from twistedkv.protocols.peer.identity import MEMBERS_PATH, VERSION_PATH, get_request, parse_id
 from twistedkv.protocols.tls.layer import ClientContext
 from twistedkv.raft.messages import HardState, SnapshotMeta
-from twistedkv.reactor import Reactor
+from twistedkv.scheduling.deferreds import all_of
+from twistedkv.scheduling.reactor import Reactor
 from twistedkv.server.bootstrap.founding import (
     BootstrapError,
     Founding,
@@ -46,7 +47,6 @@ from twistedkv.server.bootstrap.founding import (
 from twistedkv.state.cluster.members import Membership
 from twistedkv.storage.wal.base import DurableWAL, WALLocation
 from twistedkv.storage.wal.format import Recovered
-from twistedkv.waiting.deferreds import all_of
 
 ANSWER_TIMEOUT_S: Final = 3.0
 

@@ -21,7 +21,7 @@ from twistedkv.config.urls import InitialCluster, parse_cluster
 from twistedkv.errors import KVError
 from twistedkv.pb.kv_pb2 import KeyValue
 from twistedkv.protocols.tls.contexts import TLSConfig
-from twistedkv.reactor import Reactor
+from twistedkv.scheduling.reactor import Reactor
 from twistedkv.server.bootstrap.founding import BootstrapError
 from twistedkv.state.cluster.members import member_id
 

@@ -28,13 +28,15 @@ from twistedkv.pb.raft_pb2 import ConfChange
 from twistedkv.pb.rpc_pb2 import PutRequest
 from twistedkv.protocols.sockets.writebatch import WriteBatch
 from twistedkv.raft.messages import Entry, EntryType
+from twistedkv.scheduling.repeatederror import RepeatedError
+from twistedkv.scheduling.slices import Steps, asking
+from twistedkv.scheduling.turns import Slicer
 from twistedkv.server.core.reactions import Reactions
 from twistedkv.server.metrics.metrics import Applied, Metrics
 from twistedkv.server.persistence.database import MemberDatabase
 from twistedkv.server.persistence.sweeper import Sweeper
 from twistedkv.server.persistence.walcompaction import WALCompactor
 from twistedkv.server.waiters import RequestWaiters
-from twistedkv.slices import Steps, asking
 from twistedkv.state.apply import Applier
 from twistedkv.state.operations import Transaction
 from twistedkv.state.responses import ApplyResult
@@ -44,8 +46,6 @@ from twistedkv.state.v2.large import is_large
 from twistedkv.state.v2.requests import ValueSet, decode_entry
 from twistedkv.storage.backend import BackendError, DatabaseUnavailableError, UnreadableError
 from twistedkv.storage.mvcc.fetching import Query
-from twistedkv.turns import Slicer
-from twistedkv.waiting.repeatederror import RepeatedError
 
 # The fields with requests in InternalRaftRequest, and their names in etcd's metrics, such as ``DeleteRange``.
 _OPERATIONS: Final = {

@@ -25,6 +25,7 @@ from twisted.logger import Logger
 from twistedkv.config.options import Config
 from twistedkv.errors import InvariantError
 from twistedkv.raft.messages import HardState, Ready, Snapshot, SnapshotMeta
+from twistedkv.scheduling.repeatederror import RepeatedError
 from twistedkv.server.core.applyqueue import ApplyQueue
 from twistedkv.server.persistence.database import MemberDatabase
 from twistedkv.server.persistence.sweeper import Sweeper
@@ -35,7 +36,6 @@ from twistedkv.state.apply import META_INSTALLED, Loaded
 from twistedkv.storage.backend import Backend, BackendError
 from twistedkv.storage.wal.base import DurableWAL, WALUnavailableError
 from twistedkv.storage.wal.format import Recovered
-from twistedkv.waiting.repeatederror import RepeatedError
 
 RETRY_S: Final = 5.0  # after an error of database or log
 

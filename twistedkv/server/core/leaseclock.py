@@ -31,13 +31,13 @@ from twisted.python.failure import Failure
 from twistedkv.errors import LeaseNotFoundError, StoppedError
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.pb.rpc_pb2 import LeaseCheckpoint, LeaseCheckpointRequest, LeaseRevokeRequest
+from twistedkv.scheduling.deferreds import DeferredGroup
+from twistedkv.scheduling.slices import Steps, in_slices, sort_in_slices
+from twistedkv.scheduling.turns import Slicer
 from twistedkv.server.metrics.metrics import Distribution
 from twistedkv.server.persistence.walownership import WALOwnership
-from twistedkv.slices import Steps, in_slices, sort_in_slices
 from twistedkv.state.deadlines import Deadlines
 from twistedkv.state.lease import GrantedLease, Lessor
-from twistedkv.turns import Slicer
-from twistedkv.waiting.deferreds import DeferredGroup
 
 SCAN_S = 0.5  # etcd lessor.go, runLoop
 MAX_REVOKED_PER_SCAN = 1_000  # etcd takes 500 (lessor.go, leaseRevokeRate / 2)

@@ -18,6 +18,8 @@ from twistedkv.protocols.sockets.writebatch import WriteBatch
 from twistedkv.raft.messages import Role, SoftState
 from twistedkv.raft.node import RaftNode
 from twistedkv.raft.state import Stuck
+from twistedkv.scheduling.slices import Steps
+from twistedkv.scheduling.turns import Slicer
 from twistedkv.server.core.leaseclock import LeaseClock
 from twistedkv.server.core.lifecycle import Lifecycle
 from twistedkv.server.core.proposals import Proposals
@@ -28,9 +30,7 @@ from twistedkv.server.persistence.walwriter import WALWriter
 from twistedkv.server.versions.reported import OtherVersions
 from twistedkv.server.waiters import ApplyWait
 from twistedkv.server.watch.hub import WatchHub
-from twistedkv.slices import Steps
 from twistedkv.state.apply import Applier, Loaded
-from twistedkv.turns import Slicer
 
 _REMOVED_DELAY_S: Final = 1.0  # time to send the removal to the others; etcd server.go, stopWithDelay
 _PEERS_WAIT_S: Final = 5.0  # for peers to connect after the start; etcd rafthttp/peer.go, ConnReadTimeout

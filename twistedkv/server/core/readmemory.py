@@ -31,9 +31,9 @@ from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.logger import Logger
 
 from twistedkv.errors import Code, KVError, RPCError, StoppedError
-from twistedkv.fairness import Client
 from twistedkv.protocols.rpc import Call, Peer
-from twistedkv.slices import Steps
+from twistedkv.scheduling.fairness import Client
+from twistedkv.scheduling.slices import Steps
 
 K = TypeVar("K", bound=Hashable)
 T = TypeVar("T")

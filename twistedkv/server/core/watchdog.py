@@ -28,12 +28,12 @@ from twisted.logger import Logger
 from twistedkv.errors import INSTALLS_SNAPSHOT
 from twistedkv.raft.node import RaftNode
 from twistedkv.raft.state import NO_MEMBER, Stuck
+from twistedkv.scheduling.deferreds import DeferredGroup
 from twistedkv.server.core.applyqueue import ApplyQueue
 from twistedkv.server.core.installer import SnapshotInstaller
 from twistedkv.server.persistence.database import MemberDatabase
 from twistedkv.server.persistence.walwriter import WALWriter
 from twistedkv.server.persistence.writebehind import SLOWEST_BYTES_PER_S
-from twistedkv.waiting.deferreds import DeferredGroup
 
 STUCK_TIMEOUTS: Final = 2  # election timeouts without progress, after which a member is stuck
 MIN_STUCK_S: Final = 1.0  # with a short election timeout, one slow sync must not be enough

@@ -19,9 +19,9 @@ from twistedkv.pb.diagnosis_pb2 import Link
 from twistedkv.protocols.http import NO_FIELDS, Answer
 from twistedkv.protocols.peer.identity import MEMBERS_PATH, parse_id
 from twistedkv.protocols.peer.streams import loss_reason
+from twistedkv.scheduling.deferreds import DeferredGroup, all_of
 from twistedkv.server.parts import Cluster
 from twistedkv.server.peersite import PeerRequest
-from twistedkv.waiting.deferreds import DeferredGroup, all_of
 
 MEMBER_ID_PATH: Final = "/twistedkv/member-id"
 

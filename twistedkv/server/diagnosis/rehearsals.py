@@ -18,10 +18,10 @@ from twisted.logger import Logger
 from twistedkv.config.options import Config
 from twistedkv.errors import StoppedError
 from twistedkv.pb.diagnosis_pb2 import Rehearsal, RehearseResponse
+from twistedkv.scheduling.deferreds import DeferredGroup
 from twistedkv.server.persistence.quota import Quota
 from twistedkv.server.persistence.worker import StorageWorker
 from twistedkv.state.apply import Applier
-from twistedkv.waiting.deferreds import DeferredGroup
 
 LIMIT_S: Final = 3600.0  # for one rehearsal
 HANGS_S: Final = LIMIT_S + 60  # a process that waits for a lost file system cannot even be killed

@@ -26,6 +26,7 @@ from sqlalchemy import URL
 from twistedkv.config.load import load_config
 from twistedkv.gocompat.sizes import size_text
 from twistedkv.pb.diagnosis_pb2 import Rehearsal
+from twistedkv.scheduling.commands import run_command
 from twistedkv.server.backup.archive import Archive, place_at
 from twistedkv.server.backup.place import BackupError
 from twistedkv.server.backup.replay import restore_moment
@@ -40,7 +41,6 @@ from twistedkv.storage.encryption.database import encrypted
 from twistedkv.storage.encryption.sources import read_keyring
 from twistedkv.storage.sql.backend import SQLBackend
 from twistedkv.storage.sql.sqlite import SQLite
-from twistedkv.waiting.commands import run_command
 
 _COPIES: Final = 3  # of the database at one time: the snapshot, the temporary database, and the journal of that
 _ATTEMPTS: Final = 3  # members may delete old backups while they are read

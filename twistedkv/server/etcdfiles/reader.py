@@ -17,9 +17,9 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 
 from twistedkv.raft.messages import ConfState, SnapshotMeta
+from twistedkv.scheduling.slices import Steps
 from twistedkv.server.etcdfiles.bbolt import Bytes
 from twistedkv.server.etcdfiles.database import ClusterPart, EtcdFile, SnapshotDamagedError
-from twistedkv.slices import Steps
 from twistedkv.state.apply import META_SERIES
 from twistedkv.state.cluster.members import Membership
 from twistedkv.state.v2.records import load_or_create

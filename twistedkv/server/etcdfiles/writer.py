@@ -28,10 +28,10 @@ import google_crc32c
 from twisted.internet.task import deferLater
 
 from twistedkv.raft.messages import SnapshotMeta
+from twistedkv.scheduling.slices import SLICE, Steps, at_once, in_slices
 from twistedkv.server.etcdfiles.bbolt import BoltWriter
 from twistedkv.server.etcdfiles.database import KEYS, NUMBER, OWN, RECORDS, TIMES, V2_NODES
 from twistedkv.server.persistence.database import MemberDatabase, MemberState
-from twistedkv.slices import SLICE, Steps, at_once, in_slices
 from twistedkv.state.apply import CLUSTER_VERSION, META_APPLIED_INDEX, META_APPLIED_TERM, META_INSTALLED, META_SERIES
 from twistedkv.state.cluster.members import Membership
 from twistedkv.state.cluster.versions import major_minor

@@ -33,10 +33,10 @@ from twistedkv.pb.rpc_pb2 import (
 )
 from twistedkv.protocols.peer.identity import LEASES_INTERNAL_PATH, LEASES_PATH
 from twistedkv.protocols.peer.interfaces import Reply
+from twistedkv.scheduling.turns import Slicer
 from twistedkv.server.lease.primary import NotPrimaryError, PrimaryLessor
 from twistedkv.server.lease.timetolive import TimeToLive, decode_internal
 from twistedkv.server.member import Member
-from twistedkv.turns import Slicer
 
 PROTOBUF: Final = "application/protobuf"
 NOT_FOUND: Final = b"lease not found"  # etcd lessor.go, ErrLeaseNotFound

@@ -8,8 +8,8 @@ from typing import Final
 
 from twisted.internet.defer import Deferred
 
+from twistedkv.scheduling.slices import Steps
 from twistedkv.server.member import Member
-from twistedkv.slices import Steps
 
 _KEYS_PER_ITEM: Final = 20  # copying so many keys counts as one item of a slice
 

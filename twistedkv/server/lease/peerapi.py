@@ -17,10 +17,10 @@ from twistedkv.errors import KVError, LeaseNotFoundError
 from twistedkv.pb.lease_pb2 import LeaseInternalRequest
 from twistedkv.pb.rpc_pb2 import LeaseKeepAliveRequest, LeaseKeepAliveResponse
 from twistedkv.protocols.http import MEASURED_BYTES, Answer, Fields, error_text
+from twistedkv.scheduling.turns import Slicer
 from twistedkv.server.lease.forward import NOT_FOUND, PROTOBUF
 from twistedkv.server.lease.primary import NotPrimaryError, PrimaryLessor
 from twistedkv.server.peersite import PeerRequest
-from twistedkv.turns import Slicer
 
 APPLY_TIMEOUT_S: Final = 1.0  # for applying committed entries; etcd http.go, applyTimeout
 ENDED_TIMEOUT_S: Final = 10.0  # for revoking an expired lease; the other member gives up earlier

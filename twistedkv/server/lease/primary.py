@@ -18,10 +18,10 @@ from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
 from twistedkv.errors import KVError, LeaderChangedError
+from twistedkv.scheduling.deferreds import DeferredGroup
 from twistedkv.server.lease.keys import LeaseKeys
 from twistedkv.server.lease.timetolive import TimeToLive
 from twistedkv.server.member import Member
-from twistedkv.waiting.deferreds import DeferredGroup
 
 
 class NotPrimaryError(Exception):

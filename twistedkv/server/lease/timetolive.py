@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 from twistedkv.pb.encode import varint
 from twistedkv.pb.fields import fields
 from twistedkv.pb.rpc_pb2 import LeaseTimeToLiveResponse
-from twistedkv.slices import SliceSize, Steps, drained
+from twistedkv.scheduling.slices import SliceSize, Steps, drained
 
 _RESPONSE: Final = 0x0A  # the tag of LeaseInternalResponse.LeaseTimeToLiveResponse
 _KEY: Final = 0x2A  # the tag of LeaseTimeToLiveResponse.keys

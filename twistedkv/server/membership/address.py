@@ -22,10 +22,10 @@ from twistedkv.config.addresses import is_local, is_wildcard, reachable
 from twistedkv.config.urls import Url, is_address, parse_url
 from twistedkv.errors import KVError, PeerURLExistsError
 from twistedkv.protocols.tls.certificates import is_good_for
+from twistedkv.scheduling.repeatederror import RepeatedError
 from twistedkv.server.bootstrap.founding import BootstrapError
 from twistedkv.server.member import Member
 from twistedkv.server.membership.reconfiguration import Reconfiguration
-from twistedkv.waiting.repeatederror import RepeatedError
 
 DIAL_WAIT_S: Final = 5.0  # for a connection from another member, which tries at least once a second
 

@@ -18,9 +18,9 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from twistedkv.errors import NoSpaceError
+from twistedkv.scheduling.repeatederror import RepeatedError
 from twistedkv.server.waiters import Waiter
 from twistedkv.storage.backend import Size
-from twistedkv.waiting.repeatederror import RepeatedError
 
 REFRESH_S = 1.0
 MAX_REFUSED_BYTES = 16 << 20  # of writes that wait for the alarm; further ones are refused without waiting

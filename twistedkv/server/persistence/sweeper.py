@@ -16,6 +16,8 @@ from twisted.internet.task import deferLater
 from twisted.logger import Logger
 
 from twistedkv.errors import RequestTimeoutError
+from twistedkv.scheduling.deferreds import DeferredGroup
+from twistedkv.scheduling.repeatederror import RepeatedError
 from twistedkv.server.metrics.metrics import Metrics
 from twistedkv.server.waiters import Waiter
 from twistedkv.state.apply import META_INSTALLED
@@ -23,8 +25,6 @@ from twistedkv.storage.backend import Backend, Bucket, DatabaseUnavailableError
 from twistedkv.storage.mvcc.hashkv import KVHash
 from twistedkv.storage.mvcc.store import META_COMPACTION_DONE, Store
 from twistedkv.storage.paging import compact_step
-from twistedkv.waiting.deferreds import DeferredGroup
-from twistedkv.waiting.repeatederror import RepeatedError
 
 BATCH_ROWS = 25_000  # at most; etcd: 1,000. Here a batch writes a page for each key, and takes about 0.1 s
 HASHED_ROWS = 2_000  # per step, about 10 ms

@@ -19,11 +19,11 @@ from twisted.logger import Logger
 from twistedkv.errors import MustStopError, StoppedError
 from twistedkv.raft.log import RaftLog, payload_bytes
 from twistedkv.raft.messages import Entry, SnapshotMeta
+from twistedkv.scheduling.repeatederror import RepeatedError
+from twistedkv.scheduling.slices import Steps
+from twistedkv.scheduling.turns import Slicer
 from twistedkv.server.persistence.walwriter import WALWriter
-from twistedkv.slices import Steps
 from twistedkv.storage.wal.base import DurableWAL
-from twistedkv.turns import Slicer
-from twistedkv.waiting.repeatederror import RepeatedError
 
 CATCH_UP_BYTES = 16 << 20  # of applied entries kept for followers; one that needs older entries gets a snapshot
 WAL_BYTES = 256 << 20  # the WAL is truncated after this size even if it has few entries

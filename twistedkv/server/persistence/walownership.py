@@ -14,9 +14,9 @@ from twisted.internet.defer import Deferred, succeed
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.python.failure import Failure
 
+from twistedkv.scheduling.deferreds import DeferredGroup
 from twistedkv.server.persistence.worker import StorageWorker
 from twistedkv.storage.wal.base import NO_ANSWER, NO_ANSWER_S, DurableWAL, WALUnavailableError
-from twistedkv.waiting.deferreds import DeferredGroup
 
 CONFIRM_S = 0.5  # interval at which the WAL's server is asked
 

@@ -17,11 +17,11 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from twistedkv.errors import MustStopError
+from twistedkv.scheduling.deferreds import DeferredGroup
+from twistedkv.scheduling.repeatederror import RepeatedError
 from twistedkv.server.persistence.worker import StorageWorker
 from twistedkv.storage.backend import Backend, BackendError, Batch
 from twistedkv.storage.capabilities import Capabilities
-from twistedkv.waiting.deferreds import DeferredGroup
-from twistedkv.waiting.repeatederror import RepeatedError
 
 P = ParamSpec("P")
 T = TypeVar("T")

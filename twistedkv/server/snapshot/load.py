@@ -16,10 +16,10 @@ from google.protobuf.message import DecodeError
 
 from twistedkv.config.options import Config
 from twistedkv.raft.messages import Snapshot
+from twistedkv.scheduling.slices import Steps
 from twistedkv.server.etcdfiles.database import EtcdFile, SnapshotDamagedError
 from twistedkv.server.etcdfiles.reader import SnapshotReader
 from twistedkv.server.etcdfiles.writer import crc32c_of
-from twistedkv.slices import Steps
 from twistedkv.state.apply import CLUSTER_VERSION, DOWNGRADE, FEATURE_LEVEL, Alarms, Loaded
 from twistedkv.state.auth.store import AuthStore
 from twistedkv.state.cluster.downgrade import Downgrade

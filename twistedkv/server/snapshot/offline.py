@@ -9,8 +9,8 @@ from twistedkv.errors import KVError
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.pb.raft_pb2 import ConfChange
 from twistedkv.raft.messages import Entry, EntryType
+from twistedkv.scheduling.slices import Steps, asking, at_once
 from twistedkv.server.persistence.timerecorder import TimeRecorder
-from twistedkv.slices import Steps, asking, at_once
 from twistedkv.state.apply import META_APPLIED_INDEX, META_APPLIED_TERM, Applier, Loaded
 from twistedkv.state.responses import ApplyResult
 from twistedkv.state.v2.errors import V2Error

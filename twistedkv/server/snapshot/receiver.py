@@ -17,11 +17,11 @@ from typing import IO, Final
 from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 
-from twistedkv.privatefiles import make_directory
+from twistedkv.files.private import make_directory
 from twistedkv.raft.messages import Message, Snapshot
+from twistedkv.scheduling.slices import Steps
 from twistedkv.server.metrics.metrics import Metrics
 from twistedkv.server.persistence.worker import StorageWorker
-from twistedkv.slices import Steps
 from twistedkv.storage.encryption.scratch import create_file
 
 DIRECTORY: Final = "incoming"  # inside the data directory

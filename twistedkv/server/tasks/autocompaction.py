@@ -18,9 +18,9 @@ from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.pb.rpc_pb2 import CompactionRequest
 from twistedkv.raft.messages import Role
 from twistedkv.raft.node import RaftNode
+from twistedkv.scheduling.periodic import PeriodicTask
 from twistedkv.server.core.proposals import Proposer
 from twistedkv.storage.mvcc.store import Store
-from twistedkv.waiting.periodic import PeriodicTask
 
 _REVISION_INTERVAL_S: Final = 300.0
 _SAMPLES_PER_PERIOD: Final = 10

@@ -11,6 +11,7 @@ from twisted.internet.defer import Deferred, succeed
 
 from twistedkv.config.options import CompactionMode, Config
 from twistedkv.protocols.peer.identity import LEASES_INTERNAL_PATH, LEASES_PATH
+from twistedkv.scheduling.periodic import PeriodicTask
 from twistedkv.server.backup.archive import Archive
 from twistedkv.server.backup.automatic import AutoBackup
 from twistedkv.server.backup.changes import options_of
@@ -35,7 +36,6 @@ from twistedkv.server.tasks.scrub import Scrub
 from twistedkv.server.tasks.v2expiry import V2Expiry
 from twistedkv.storage.encryption.database import EncryptedBackend
 from twistedkv.storage.encryption.sources import keyring_of
-from twistedkv.waiting.periodic import PeriodicTask
 
 
 class BackgroundTasks(MultiService):

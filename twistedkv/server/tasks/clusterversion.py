@@ -32,6 +32,7 @@ from twistedkv.protocols.peer.identity import VERSION_PATH
 from twistedkv.protocols.peer.interfaces import Reply
 from twistedkv.raft.messages import Role
 from twistedkv.raft.node import RaftNode
+from twistedkv.scheduling.periodic import PeriodicTask
 from twistedkv.server.bootstrap.founding import Versions, parse_versions
 from twistedkv.server.core.proposals import Proposer
 from twistedkv.server.core.reads import ReadIndexQueue
@@ -42,7 +43,6 @@ from twistedkv.state.auth.caller import header_of
 from twistedkv.state.cluster.downgrade import Downgrade
 from twistedkv.state.cluster.levels import AUTOMATIC_LEVEL, FIRST_LEVEL, OWN_LEVEL, level_entry
 from twistedkv.state.cluster.versions import MIN_CLUSTER_VERSION, NEW_CLUSTER_VERSION, SERVER_VERSION, major_minor
-from twistedkv.waiting.periodic import PeriodicTask
 
 INTERVAL_S: Final = 5.0  # etcd server.go, monitorVersionInterval; embed/config.go, DefaultDowngradeCheckTime
 

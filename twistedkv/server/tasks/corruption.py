@@ -27,6 +27,7 @@ from twistedkv.protocols.http import JSON, Answer, Fields, error_text
 from twistedkv.protocols.peer.interfaces import Reply
 from twistedkv.raft.messages import Role
 from twistedkv.raft.node import RaftNode
+from twistedkv.scheduling.periodic import PeriodicTask
 from twistedkv.server.core.proposals import Proposer
 from twistedkv.server.core.reads import ReadIndexQueue
 from twistedkv.server.member import Member
@@ -36,7 +37,6 @@ from twistedkv.server.persistence.sweeper import HASHED_ROWS, Sweeper, installed
 from twistedkv.state.apply import Alarms
 from twistedkv.storage.backend import BackendError
 from twistedkv.storage.mvcc.hashkv import KVHash
-from twistedkv.waiting.periodic import PeriodicTask
 
 HASHKV_PATH: Final = "/members/hashkv"
 HASH_TIMEOUT_S: Final = 60.0  # for another member to hash all its data; etcd uses its normal request timeout

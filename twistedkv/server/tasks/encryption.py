@@ -14,6 +14,8 @@ from twisted.internet.task import deferLater
 from twisted.logger import Logger
 
 from twistedkv.errors import MustStopError, StoppedError
+from twistedkv.scheduling.periodic import PeriodicTask
+from twistedkv.scheduling.repeatederror import RepeatedError
 from twistedkv.server.metrics.metrics import single
 from twistedkv.server.persistence.database import MemberDatabase
 from twistedkv.server.persistence.walcompaction import WALCompactor
@@ -24,8 +26,6 @@ from twistedkv.storage.backend import BackendError
 from twistedkv.storage.encryption.database import PLAIN, EncryptedBackend
 from twistedkv.storage.keyring import Keyring
 from twistedkv.storage.wal.format import WALError
-from twistedkv.waiting.periodic import PeriodicTask
-from twistedkv.waiting.repeatederror import RepeatedError
 
 FILE_S: Final = 2.0  # between two readings of the keys
 COMMAND_S: Final = 60.0  # the same for a command, which may call a service that charges for it

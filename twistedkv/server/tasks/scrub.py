@@ -23,11 +23,11 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 
 from twistedkv.errors import MustStopError
+from twistedkv.scheduling.periodic import PeriodicTask
+from twistedkv.scheduling.repeatederror import RepeatedError
 from twistedkv.server.persistence.database import MemberDatabase
 from twistedkv.storage.backend import BackendError
 from twistedkv.storage.capabilities import Capabilities
-from twistedkv.waiting.periodic import PeriodicTask
-from twistedkv.waiting.repeatederror import RepeatedError
 
 STEP_S: Final = 1.0  # a step reads 1,000 rows at most, so a million take 17 minutes
 PAUSE_S: Final = 3600.0  # between two passes

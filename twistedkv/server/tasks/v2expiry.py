@@ -24,11 +24,11 @@ from twistedkv.errors import KVError
 from twistedkv.pb.etcdserver_pb2 import Request
 from twistedkv.raft.messages import Role
 from twistedkv.raft.node import RaftNode
+from twistedkv.scheduling.periodic import PeriodicTask
+from twistedkv.scheduling.slices import SliceSize
 from twistedkv.server.core.proposals import Proposer
 from twistedkv.server.waiters import DeferredWaiter
-from twistedkv.slices import SliceSize
 from twistedkv.state.v2.tree import V2Store
-from twistedkv.waiting.periodic import PeriodicTask
 
 # etcd checks every 0.5 s; keys must be deleted within 1 s of their expiration, on a busy machine too.
 INTERVAL_S: Final = 0.25

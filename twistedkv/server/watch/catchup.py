@@ -8,16 +8,16 @@ from typing import Protocol
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.logger import Logger
 
-from twistedkv.fairness import Client
+from twistedkv.scheduling.fairness import Client
+from twistedkv.scheduling.repeatederror import RepeatedError
+from twistedkv.scheduling.slices import Steps
 from twistedkv.server.watch.delivery import Delivery
 from twistedkv.server.watch.history import Batch, History
-from twistedkv.slices import Steps
 from twistedkv.state.watch.events import Events
 from twistedkv.state.watch.groups import Watch, WatchGroup, WatchGroups
 from twistedkv.state.watch.recent import RecentChanges, release
 from twistedkv.storage.backend import BackendError
 from twistedkv.storage.mvcc.store import Store
-from twistedkv.waiting.repeatederror import RepeatedError
 
 RETRY_S = 1.0  # after reading the database failed
 

@@ -10,14 +10,14 @@ from typing import Any
 
 from twisted.python.failure import Failure
 
-from twistedkv.fairness import Client
+from twistedkv.scheduling.fairness import Client
+from twistedkv.scheduling.slices import Steps
+from twistedkv.scheduling.turns import Slicer
 from twistedkv.server.metrics.watch import WatchMetrics
 from twistedkv.server.watch.backlog import Backlog
-from twistedkv.slices import Steps
 from twistedkv.state.watch.budget import Budget
 from twistedkv.state.watch.events import SHARED_BYTES, Events, Response, ResponseEncoder
 from twistedkv.state.watch.groups import Watch, WatchGroup
-from twistedkv.turns import Slicer
 
 _OBSERVER_ITEMS = 50  # the member's own watches wake locks and elections, which then read keys
 _SHARED_DIVISOR = 5  # of the size of slices while several clients use the member, who all wait for each slice

@@ -27,11 +27,11 @@ from typing import Protocol
 
 from twisted.internet.interfaces import IReactorTime
 
-from twistedkv.fairness import Client
+from twistedkv.scheduling.fairness import Client
+from twistedkv.scheduling.slices import Steps
 from twistedkv.server.watch.catchup import Lane
 from twistedkv.server.watch.delivery import Delivery
 from twistedkv.server.watch.history import History
-from twistedkv.slices import Steps
 from twistedkv.state.watch.groups import Watch, WatchGroups
 from twistedkv.state.watch.recent import RecentChanges, release
 from twistedkv.storage.mvcc.store import ChangeSet, Store

@@ -11,7 +11,7 @@ from typing import Any, NamedTuple, Protocol
 from twisted.internet.defer import Deferred
 
 from twistedkv.pb.encode import varint
-from twistedkv.slices import SliceSize, Steps
+from twistedkv.scheduling.slices import SliceSize, Steps
 from twistedkv.state.watch.budget import Budget
 from twistedkv.state.watch.events import Events
 from twistedkv.state.watch.groups import WatchGroups

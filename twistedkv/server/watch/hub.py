@@ -16,12 +16,12 @@ from random import Random
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
 
 from twistedkv.errors import CompactedError
-from twistedkv.fairness import MEMBER, Client
+from twistedkv.scheduling.fairness import MEMBER, Client
+from twistedkv.scheduling.slices import Steps, at_once
 from twistedkv.server.metrics.watch import WatchMetrics
 from twistedkv.server.watch.delivery import Delivery
 from twistedkv.server.watch.feed import Feed, Subscriber, Subscriptions
 from twistedkv.server.watch.history import Database, History
-from twistedkv.slices import Steps, at_once
 from twistedkv.state.watch.events import Events, Response, WatchOptions
 from twistedkv.state.watch.groups import Watch
 from twistedkv.state.watch.recent import RecentChanges

@@ -12,8 +12,8 @@ from collections.abc import Callable
 
 from twistedkv.errors import Code, RPCError
 from twistedkv.protocols.rpc import Call
+from twistedkv.scheduling.slices import Steps
 from twistedkv.server.watch.delivery import Delivery
-from twistedkv.slices import Steps
 from twistedkv.state.watch.events import SHARED_BYTES, Response
 from twistedkv.state.watch.recent import BATCH_BYTES
 

@@ -15,10 +15,10 @@ from twisted.internet.interfaces import IDelayedCall
 from twistedkv.errors import CompactedError
 from twistedkv.pb.rpc_pb2 import WatchCreateRequest, WatchResponse
 from twistedkv.protocols.rpc import Call
+from twistedkv.scheduling.slices import Steps
 from twistedkv.server.watch.feed import Feed
 from twistedkv.server.watch.hub import WatchHub
 from twistedkv.server.watch.outbox import Outbox
-from twistedkv.slices import Steps
 from twistedkv.state.watch.events import Events, Response, WatchOptions, id_field
 from twistedkv.state.watch.groups import Watch
 from twistedkv.storage.backend import FROM_KEY

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Iterator, MutableMapping
 from typing import Any, Final
 
 from twistedkv.pb.etcdserver_pb2 import Request
-from twistedkv.slices import SliceSize, Steps
+from twistedkv.scheduling.slices import SliceSize, Steps
 from twistedkv.state.v2.events import V2Event
 from twistedkv.state.v2.records import node_key, record_changes
 from twistedkv.state.v2.requests import ValueSet, text_of

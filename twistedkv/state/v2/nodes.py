@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import Final, NamedTuple
 
-from twistedkv.slices import SliceSize, drained, sort_in_slices
+from twistedkv.scheduling.slices import SliceSize, drained, sort_in_slices
 from twistedkv.state.v2.events import NodeView
 
 _TINY: Final = 32  # a directory that needs no more than this fraction of a slice is listed at once

@@ -19,7 +19,7 @@ from itertools import islice
 from struct import Struct
 from typing import Final
 
-from twistedkv.slices import drained
+from twistedkv.scheduling.slices import drained
 from twistedkv.state.cluster.members import Membership
 from twistedkv.state.v2.clusternodes import create_nodes
 from twistedkv.state.v2.events import PERMANENT, Action, NodeView, V2Event

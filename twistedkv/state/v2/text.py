@@ -24,7 +24,7 @@ from itertools import chain
 from typing import Any, Final, NamedTuple
 
 from twistedkv.gocompat.jsontext import loads, quoted, timestamp
-from twistedkv.slices import SLICE
+from twistedkv.scheduling.slices import SLICE
 from twistedkv.state.v2.clusternodes import StoredCluster, read_cluster
 from twistedkv.state.v2.events import PERMANENT, Action, NodeView, V2Event
 from twistedkv.state.v2.history import CAPACITY, V2History

@@ -23,7 +23,7 @@ from typing import Concatenate, Final, ParamSpec
 
 from sortedcontainers import SortedList
 
-from twistedkv.slices import SLICE, SliceSize, Steps, at_once, sort_in_slices
+from twistedkv.scheduling.slices import SLICE, SliceSize, Steps, at_once, sort_in_slices
 from twistedkv.state.v2.errors import V2Code, V2Error
 from twistedkv.state.v2.events import PERMANENT, Action, NodeView, V2Counters, V2Event
 from twistedkv.state.v2.nodes import Listing, Node, nested

@@ -19,7 +19,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Final, Protocol
 
-from twistedkv.slices import SliceSize, Steps
+from twistedkv.scheduling.slices import SliceSize, Steps
 from twistedkv.state.v2.errors import V2Code, V2Error
 from twistedkv.state.v2.events import V2Event
 from twistedkv.state.v2.history import V2History

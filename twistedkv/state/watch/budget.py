@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from twistedkv.slices import SliceSize, Steps
+from twistedkv.scheduling.slices import SliceSize, Steps
 
 
 class Budget:

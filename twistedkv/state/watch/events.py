@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from twistedkv.pb.encode import HeaderEncoder, varint
 from twistedkv.pb.rpc_pb2 import WatchResponse
-from twistedkv.slices import Steps
+from twistedkv.scheduling.slices import Steps
 from twistedkv.state.watch.budget import Budget
 from twistedkv.storage.mvcc.store import KeyChange
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Iterable, Iterator
 
-from twistedkv.slices import Steps
+from twistedkv.scheduling.slices import Steps
 from twistedkv.state.watch.budget import Budget
 from twistedkv.state.watch.events import Events, Response, WatchOptions
 from twistedkv.state.watch.ranges import RangeIndex, places_in

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Sequence
 
-from twistedkv.slices import Steps
+from twistedkv.scheduling.slices import Steps
 from twistedkv.state.watch.budget import Budget
 from twistedkv.storage.mvcc.store import ChangeSet, KeyChange
 

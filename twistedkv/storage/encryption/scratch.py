@@ -14,7 +14,7 @@ from typing import IO, Any, Final
 
 from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 
-from twistedkv.privatefiles import opener
+from twistedkv.files.private import opener
 
 _KEY: Final = algorithms.AES(os.urandom(32))
 _MARK: Final = os.urandom(16)

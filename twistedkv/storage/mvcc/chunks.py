@@ -14,7 +14,7 @@ from operator import add
 from struct import Struct
 from typing import Final, NamedTuple
 
-from twistedkv.slices import SliceSize
+from twistedkv.scheduling.slices import SliceSize
 
 # The numbers of a key, in this order. Its revision is packed, and is that of the row with its value.
 REVISION, CREATE_REVISION, VERSION, LEASE, VALUE_BYTES = range(5)

@@ -1,6 +1,6 @@
 """Reads what the store does not keep in memory: evicted values, and the keys of old revisions.
 
-The functions return :data:`~twistedkv.slices.Steps` that yield a :class:`Query` to wait for the database.
+The functions return :data:`~twistedkv.scheduling.slices.Steps` that yield a :class:`Query` to wait for the database.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import partial
 from typing import Any, Final, NamedTuple, cast
 
-from twistedkv.slices import SliceSize, Steps
+from twistedkv.scheduling.slices import SliceSize, Steps
 from twistedkv.storage.backend import FROM_KEY, Backend, Bucket, DamagedError, PagedBackend, last_of, main_of
 from twistedkv.storage.mvcc.chunks import KEY_BYTES, PAIR_BYTES, REVISION, VALUE_BYTES, WIDTH, Chunk, Evicted, split
 from twistedkv.storage.mvcc.encoding import encode_rows

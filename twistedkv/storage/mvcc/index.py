@@ -19,7 +19,7 @@ from typing import Final, NamedTuple
 
 from mypy_extensions import mypyc_attr
 
-from twistedkv.slices import Steps
+from twistedkv.scheduling.slices import Steps
 from twistedkv.storage.backend import FROM_KEY
 from twistedkv.storage.mvcc.chunks import LEASE, NUMBERS, REVISION, VALUE_BYTES, WIDTH, Chunk, Evicted
 

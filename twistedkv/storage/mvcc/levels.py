@@ -11,7 +11,7 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from twistedkv.pb.keys import prefix_end, prefix_range
-from twistedkv.slices import SliceSize, Steps
+from twistedkv.scheduling.slices import SliceSize, Steps
 from twistedkv.storage.backend import Backend, last_of
 from twistedkv.storage.mvcc.chunks import REVISION, VALUE_BYTES, WIDTH, Chunk
 from twistedkv.storage.mvcc.fetching import Query, finder_at

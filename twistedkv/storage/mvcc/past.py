@@ -15,7 +15,7 @@ from heapq import heapify, heappop, heappush
 from itertools import islice
 from typing import Any, Final, NamedTuple
 
-from twistedkv.slices import SliceSize, Steps
+from twistedkv.scheduling.slices import SliceSize, Steps
 from twistedkv.storage.backend import FROM_KEY, last_of
 from twistedkv.storage.mvcc.chunks import CREATE_REVISION, KEY_BYTES, REVISION, WIDTH, Chunk, length
 from twistedkv.storage.mvcc.fetching import OldRange, key_at, keys_at, rewind

@@ -16,7 +16,7 @@ from typing import Any, Final, NamedTuple
 from twistedkv.pb.encode import repeated
 from twistedkv.pb.kv_pb2 import KeyValue
 from twistedkv.pb.rpc_pb2 import RangeRequest, RangeResponse
-from twistedkv.slices import SliceSize, Steps
+from twistedkv.scheduling.slices import SliceSize, Steps
 from twistedkv.storage.backend import SUB_BITS
 from twistedkv.storage.mvcc.chunks import (
     CREATE_REVISION,

@@ -9,7 +9,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from twistedkv.pb.rpc_pb2 import RangeRequest
-from twistedkv.slices import Steps
+from twistedkv.scheduling.slices import Steps
 from twistedkv.storage.mvcc.chunks import KEY_BYTES, PAIR_BYTES
 from twistedkv.storage.mvcc.index import Extent, KeyIndex
 from twistedkv.storage.mvcc.ranges import keys_needed

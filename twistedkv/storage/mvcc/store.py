@@ -20,7 +20,7 @@ from twistedkv.errors import CompactedError, FutureRevisionError, InvariantError
 from twistedkv.pb.encode import prefixed, varint
 from twistedkv.pb.kv_pb2 import KeyValue
 from twistedkv.pb.rpc_pb2 import RangeRequest
-from twistedkv.slices import SLICE, Steps
+from twistedkv.scheduling.slices import SLICE, Steps
 from twistedkv.storage.backend import MAX_MAIN, SUB_BITS, SUB_MASK, Batch, Bucket, RevisionRow, last_of
 from twistedkv.storage.mvcc.chunks import NUMBERS, REVISION, Chunk, Evicted, length
 from twistedkv.storage.mvcc.cleared import Cleared, ClearingRecords, places_within

@@ -16,10 +16,10 @@ from uuid import uuid4
 from sqlalchemy import Connection
 from twisted.logger import Logger
 
+from twistedkv.scheduling.repeatederror import RepeatedError
 from twistedkv.storage.backend import BackendError
 from twistedkv.storage.mysql.advice import number_of
 from twistedkv.storage.mysql.driver import CONNECT_S, Error, Session
-from twistedkv.waiting.repeatederror import RepeatedError
 
 BEAT_S = 1.0
 SILENCE_S = 15.0  # longer than a cluster stands still when it has lost a node

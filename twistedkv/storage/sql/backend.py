@@ -32,7 +32,7 @@ from sqlalchemy import (
 from sqlalchemy.exc import ArgumentError, SQLAlchemyError
 
 from twistedkv.errors import InvariantError
-from twistedkv.slices import SLICE, in_slices
+from twistedkv.scheduling.slices import SLICE, in_slices
 from twistedkv.storage.backend import (
     FROM_KEY,
     MAX_MAIN,

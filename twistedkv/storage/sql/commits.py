@@ -19,7 +19,7 @@ from uuid import uuid4
 from sqlalchemy import Connection, delete, insert, select, update
 
 from twistedkv.errors import MustStopError
-from twistedkv.slices import in_slices
+from twistedkv.scheduling.slices import in_slices
 from twistedkv.storage.backend import Batch, Bucket, DamagedError
 from twistedkv.storage.sql.checks.moment import check_ends
 from twistedkv.storage.sql.schema import buckets

@@ -12,7 +12,7 @@ from threading import Event, Lock
 from time import monotonic
 from typing import Final
 
-from twistedkv.waiting.commands import run_command
+from twistedkv.scheduling.commands import run_command
 
 TIMEOUT_S: Final = 10.0
 # How long the result of a run is used again, by the number of runs in a row. The last value holds for all later ones.

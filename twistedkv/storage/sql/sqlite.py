@@ -38,7 +38,7 @@ from sqlalchemy.exc import DatabaseError, OperationalError, SQLAlchemyError
 from sqlalchemy.types import TypeEngine
 from twisted.logger import Logger
 
-from twistedkv.privatefiles import keep_private, opener
+from twistedkv.files.private import keep_private, opener
 from twistedkv.storage.backend import (
     BackendError,
     DamagedError,

@@ -18,7 +18,7 @@ from typing import Any, Final, NamedTuple
 
 from sqlalchemy import Connection, Delete, Executable, LargeBinary, Table, bindparam, delete, insert, text
 
-from twistedkv.slices import in_slices
+from twistedkv.scheduling.slices import in_slices
 from twistedkv.storage.backend import Batch, Bucket, RevisionRow
 from twistedkv.storage.checksums import record_checksum, with_checksums
 from twistedkv.storage.columns import FIELDS

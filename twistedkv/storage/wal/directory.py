@@ -6,7 +6,7 @@ import shutil
 from pathlib import Path
 from typing import Final
 
-from twistedkv.privatefiles import sync_directory
+from twistedkv.files.private import sync_directory
 from twistedkv.raft.messages import HardState
 from twistedkv.storage.keyring import Keyring
 from twistedkv.storage.wal.base import WALLocation

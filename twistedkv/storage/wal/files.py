@@ -33,7 +33,7 @@ from zlib import crc32
 
 from twisted.logger import Logger
 
-from twistedkv.privatefiles import make_directory
+from twistedkv.files.private import make_directory
 from twistedkv.storage.keyring import Keyring
 from twistedkv.storage.wal.base import DiskFullError, DurableWAL, Segment, WALFailedError, add_segment
 from twistedkv.storage.wal.disk import CHECK_THE_DISK, Disk, drop_cache, read_written

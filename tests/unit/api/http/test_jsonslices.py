@@ -18,8 +18,8 @@ from twistedkv.errors import KeyNotFoundError
 from twistedkv.gocompat.jsonparse import JSONError
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.kv_pb2 import Event, KeyValue
-from twistedkv.slices import SLICE, SliceSize, Steps, at_once, in_slices
-from twistedkv.turns import Slicer
+from twistedkv.scheduling.slices import SLICE, SliceSize, Steps, at_once, in_slices
+from twistedkv.scheduling.turns import Slicer
 
 TINY = SliceSize(4, 100)
 TURN_S = 0.001

@@ -30,10 +30,10 @@ from twistedkv.api.rest import directories
 from twistedkv.api.rest.watching import streams
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.kv_pb2 import KeyValue
+from twistedkv.scheduling.slices import SLICE, SliceSize
+from twistedkv.scheduling.turns import Slicer
 from twistedkv.server import builder
 from twistedkv.server.core.leaseclock import SCAN_S
-from twistedkv.slices import SLICE, SliceSize
-from twistedkv.turns import Slicer
 
 SEEDS = range(8 * int(os.environ.get("TWISTEDKV_SCALE", "1")))
 STEPS = 200

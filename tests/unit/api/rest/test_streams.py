@@ -9,7 +9,7 @@ from twistedkv.api.rest.watching import events
 from twistedkv.api.rest.watching.streams import HEARTBEAT_S
 from twistedkv.pb import kv_pb2 as kv
 from twistedkv.pb import rpc_pb2 as pb
-from twistedkv.slices import SliceSize, at_once
+from twistedkv.scheduling.slices import SliceSize, at_once
 
 
 def summary(found: list[Event]) -> list[tuple[str, str, str | None]]:

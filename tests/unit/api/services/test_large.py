@@ -8,7 +8,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.support.services import ServingMember
 from twistedkv.errors import StoppedError, TooManyOpsError
 from twistedkv.pb import rpc_pb2 as pb
-from twistedkv.slices import SliceSize
+from twistedkv.scheduling.slices import SliceSize
 from twistedkv.state.apply import META_APPLIED_INDEX
 from twistedkv.storage.backend import Bucket
 from twistedkv.storage.mvcc.loading import load

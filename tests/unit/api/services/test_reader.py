@@ -17,9 +17,9 @@ from twistedkv.pb.methods import RANGE
 from twistedkv.protocols.http2.frames import ErrorCode
 from twistedkv.protocols.http2.limits import Limits
 from twistedkv.protocols.rpc import MethodTable, Peer
+from twistedkv.scheduling.slices import SliceSize
 from twistedkv.server.core import readmemory
 from twistedkv.server.persistence.database import SILENT_S
-from twistedkv.slices import SliceSize
 from twistedkv.state.apply import META_INSTALLED
 from twistedkv.storage.backend import Batch, Bucket, DamagedError
 from twistedkv.storage.mvcc import fetching

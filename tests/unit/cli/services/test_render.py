@@ -17,8 +17,8 @@ from tests.support.acls import ACL, DEFAULT_ACL, acl, rules_of
 from tests.support.privacy import umask
 from twistedkv.cli.services import output
 from twistedkv.cli.services.output import Output
-from twistedkv.fileaccess import Access
-from twistedkv.privatefiles import replace_file
+from twistedkv.files.access import Access
+from twistedkv.files.private import replace_file
 
 
 def _failing(number: int) -> Callable[..., None]:

@@ -24,7 +24,7 @@ from twistedkv.errors import PermissionDeniedError
 from twistedkv.pb.auth_pb2 import Permission
 from twistedkv.pb.methods import RANGE
 from twistedkv.protocols.rpc import Call, ServerMethod
-from twistedkv.reactor import Reactor
+from twistedkv.scheduling.reactor import Reactor
 from twistedkv.state.auth.caller import Caller
 
 WEB = '{{ service("web") | map(attribute="port") | join(" ") }}'

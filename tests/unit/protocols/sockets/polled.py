@@ -17,10 +17,10 @@ from twisted.python.failure import Failure
 from twisted.trial.unittest import TestCase
 
 from tests.support.fakes import Recorder
-from twistedkv.fairness import Sender
 from twistedkv.protocols.sockets.poller import Poller
 from twistedkv.protocols.sockets.transport import DirectTransport
 from twistedkv.protocols.sockets.writebatch import WriteBatch
+from twistedkv.scheduling.fairness import Sender
 
 reactor: Any = trial_reactor
 MAX_TURNS = 600  # the first hundred at once, the others a millisecond apart

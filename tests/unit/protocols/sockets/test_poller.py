@@ -18,7 +18,7 @@ from tests.unit.protocols.sockets.polled import Told
 from twistedkv.protocols.sockets import poller
 from twistedkv.protocols.sockets.poller import DELIVERED_BYTES, GROUP, MAX_HELD_S, Poller
 from twistedkv.protocols.sockets.writebatch import WriteBatch
-from twistedkv.turns import Slicer
+from twistedkv.scheduling.turns import Slicer
 
 reactor: Any = trial_reactor
 

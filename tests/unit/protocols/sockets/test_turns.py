@@ -10,11 +10,11 @@ from twisted.internet.testing import MemoryReactorClock
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.unit.protocols.sockets.polled import Told
-from twistedkv.fairness import Contention, Sender
 from twistedkv.protocols.sockets import poller
 from twistedkv.protocols.sockets.poller import MAX_HELD_S, SHARED_DELIVERED_BYTES, Poller
 from twistedkv.protocols.sockets.writebatch import WriteBatch
-from twistedkv.turns import Slicer
+from twistedkv.scheduling.fairness import Contention, Sender
+from twistedkv.scheduling.turns import Slicer
 
 
 class SharedCase(SynchronousTestCase):

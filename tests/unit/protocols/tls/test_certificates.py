@@ -27,7 +27,7 @@ from twistedkv.protocols.tls.contexts import CertificateError, TLSConfig
 from twistedkv.protocols.tls.layer import ClientContext, ServerContext
 from twistedkv.protocols.tls.revocation import INTERVAL_S, RevocationWatch
 from twistedkv.raft.messages import Message, MessageType
-from twistedkv.turns import Slicer
+from twistedkv.scheduling.turns import Slicer
 
 VOTE = MessageType.VOTE
 

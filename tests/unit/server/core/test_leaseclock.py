@@ -10,9 +10,9 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.support.fakes import slicer_on
 from twistedkv.errors import LeaseNotFoundError, TooManyRequestsError
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
+from twistedkv.scheduling.slices import SliceSize, at_once
 from twistedkv.server.core.leaseclock import CHECKPOINT_S, MAX_REVOKED_PER_SCAN, LeaseClock
 from twistedkv.server.metrics.metrics import LEASE_SECONDS, Distribution
-from twistedkv.slices import SliceSize, at_once
 from twistedkv.state.lease import Lessor
 
 

@@ -9,9 +9,9 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.calls import SlowCall
 from twistedkv.errors import Code, StoppedError
-from twistedkv.fairness import Sender
 from twistedkv.pb.methods import RANGE
 from twistedkv.protocols.rpc import Peer, ServerMethod
+from twistedkv.scheduling.fairness import Sender
 from twistedkv.server.core import readmemory
 from twistedkv.server.core.readmemory import CONNECTION_READS, PACE_POLLS, POLL_S, ReadMemory, Reservation
 

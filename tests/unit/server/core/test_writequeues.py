@@ -3,10 +3,10 @@
 from tests.support.membercase import MemberCase
 from tests.support.station import RecordedResult
 from twistedkv.errors import RequestTimeoutError, StoppedError, TooManyRequestsError
-from twistedkv.fairness import SHARED_FOR_S
 from twistedkv.pb.etcdserver_pb2 import Request
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.pb.rpc_pb2 import PutRequest
+from twistedkv.scheduling.fairness import SHARED_FOR_S
 from twistedkv.server.core import writequeues
 from twistedkv.server.persistence import database, writebehind
 

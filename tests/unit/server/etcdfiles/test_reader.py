@@ -31,12 +31,12 @@ from twistedkv.pb.kv_pb2 import KeyValue
 from twistedkv.pb.lease_pb2 import Lease
 from twistedkv.pb.rpc_pb2 import NOSPACE, AlarmMember
 from twistedkv.raft.messages import ConfState, SnapshotMeta
+from twistedkv.scheduling.slices import at_once
 from twistedkv.server.etcdfiles import database as etcdfile
 from twistedkv.server.etcdfiles.bbolt import LEAF_BYTES, PAGE_BYTES
 from twistedkv.server.etcdfiles.database import SnapshotDamagedError
 from twistedkv.server.etcdfiles.reader import SnapshotReader
 from twistedkv.server.snapshot.load import load_state
-from twistedkv.slices import at_once
 from twistedkv.state.apply import META_APPLIED_INDEX, META_APPLIED_TERM, META_INSTALLED, Loaded
 from twistedkv.state.cluster.members import MemberInfo, Membership
 from twistedkv.state.v2.records import META_DIRECTORY_INDEX

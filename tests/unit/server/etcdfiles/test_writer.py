@@ -18,13 +18,13 @@ from tests.support.etcdfiles import encode_row
 from tests.support.examples import examples
 from tests.support.workers import SteppedWorker
 from twistedkv.raft.messages import ConfState, SnapshotMeta
+from twistedkv.scheduling.slices import at_once
 from twistedkv.server.etcdfiles import writer as snapshot
 from twistedkv.server.etcdfiles.bbolt import BoltReader
 from twistedkv.server.etcdfiles.writer import StateCopy, copy_state, crc32c_of
 from twistedkv.server.metrics.metrics import Metrics
 from twistedkv.server.persistence.sweeper import Sweeper
 from twistedkv.server.persistence.writebehind import WriteBehind
-from twistedkv.slices import at_once
 from twistedkv.state.apply import META_APPLIED_INDEX, META_APPLIED_TERM, META_INSTALLED
 from twistedkv.state.cluster.members import MemberInfo, Membership
 from twistedkv.state.v2.clusternodes import create_nodes, set_version

@@ -7,8 +7,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from twistedkv.pb.lease_pb2 import LeaseInternalResponse
 from twistedkv.pb.rpc_pb2 import LeaseTimeToLiveResponse, ResponseHeader
+from twistedkv.scheduling.slices import SliceSize, at_once
 from twistedkv.server.lease.timetolive import TimeToLive, decode_internal
-from twistedkv.slices import SliceSize, at_once
 
 TINY = SliceSize(2, 100)
 KEYS = [b"a", b"b", b"c" * 300, b"d", b"*", b"\xff", b"g"]

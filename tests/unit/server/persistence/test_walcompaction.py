@@ -12,12 +12,12 @@ from tests.support.fakes import slicer_on
 from tests.support.station import FaultyDisk, HeldWorker
 from twistedkv.raft.log import RaftLog
 from twistedkv.raft.messages import ConfState, Entry, HardState, Ready, Snapshot, SnapshotMeta
+from twistedkv.scheduling.slices import SliceSize
 from twistedkv.server.metrics.metrics import Metrics
 from twistedkv.server.persistence import walcompaction as logcompaction
 from twistedkv.server.persistence import walwriter
 from twistedkv.server.persistence.walcompaction import WALCompactor
 from twistedkv.server.persistence.walwriter import WALWriter
-from twistedkv.slices import SliceSize
 from twistedkv.storage.backend import BackendError
 from twistedkv.storage.wal.files import WAL, Recovered
 

@@ -18,11 +18,11 @@ from twistedkv.pb.etcdserver_pb2 import Request
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.pb.raft_pb2 import ConfChange
 from twistedkv.pb.rpc_pb2 import LeaseGrantRequest, PutRequest
+from twistedkv.scheduling.slices import at_once
 from twistedkv.server.etcdfiles import database
 from twistedkv.server.etcdfiles.database import TIMES, EtcdFile, SnapshotDamagedError
 from twistedkv.server.etcdfiles.writer import StateCopy
 from twistedkv.server.snapshot.load import TAKEOVER_CHECK_ROWS, examine_snapshot, load_state
-from twistedkv.slices import at_once
 from twistedkv.state.apply import CLUSTER_VERSION, Applier
 from twistedkv.state.cluster.members import bootstrap_changes
 from twistedkv.state.v2.clusternodes import read_cluster

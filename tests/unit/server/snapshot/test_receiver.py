@@ -10,10 +10,10 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.support.privacy import open_to_others, umask
 from tests.support.station import HeldWorker
 from twistedkv.raft.messages import Message, MessageType, Snapshot, SnapshotMeta
+from twistedkv.scheduling.slices import Steps
 from twistedkv.server.etcdfiles.database import SnapshotDamagedError
 from twistedkv.server.metrics.metrics import Metrics
 from twistedkv.server.snapshot.receiver import DIRECTORY, MAX_WAITING, IncomingSnapshots, Receiving
-from twistedkv.slices import Steps
 
 
 class IncomingTests(SynchronousTestCase):

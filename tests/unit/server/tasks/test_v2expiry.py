@@ -11,9 +11,9 @@ from twisted.trial.unittest import SynchronousTestCase
 from twistedkv.errors import NotLeaderError
 from twistedkv.pb.etcdserver_pb2 import Request
 from twistedkv.raft.messages import Role
+from twistedkv.scheduling.slices import SliceSize
 from twistedkv.server.tasks.v2expiry import INTERVAL_S, V2Expiry
 from twistedkv.server.waiters import Waiter
-from twistedkv.slices import SliceSize
 from twistedkv.state.v2.tree import V2Store
 from twistedkv.state.v2.watch import V2Hub
 

@@ -16,9 +16,9 @@ from tests.support.examples import examples
 from tests.support.watchworld import NODELETE, NOPUT, PastChange, WatchWorld, create
 from twistedkv.pb.kv_pb2 import Event
 from twistedkv.pb.rpc_pb2 import WatchCreateRequest, WatchResponse
+from twistedkv.scheduling.slices import SliceSize
 from twistedkv.server.watch import history, hub, outbox
 from twistedkv.server.watch.hub import PROGRESS_INTERVAL_S
-from twistedkv.slices import SliceSize
 from twistedkv.state.watch import events as encoding
 from twistedkv.state.watch import recent as recent_changes
 from twistedkv.storage.mvcc.store import KeyChange

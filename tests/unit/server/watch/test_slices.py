@@ -8,10 +8,10 @@ from itertools import pairwise
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.watchworld import StreamCall, WatchWorld, create, events_of
+from twistedkv.scheduling.slices import SliceSize
 from twistedkv.server.watch.catchup import CROWD, CROWD_WAIT_S
 from twistedkv.server.watch.hub import PROGRESS_INTERVAL_S
 from twistedkv.server.watch.stream import WatchStream
-from twistedkv.slices import SliceSize
 from twistedkv.state.watch.events import SHARED_BYTES
 from twistedkv.state.watch.recent import BATCH_BYTES
 

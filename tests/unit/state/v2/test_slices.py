@@ -9,7 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.treecase import NOON_NS
 from twistedkv.pb.etcdserver_pb2 import Request
-from twistedkv.slices import SLICE, SliceSize, at_once
+from twistedkv.scheduling.slices import SLICE, SliceSize, at_once
 from twistedkv.state.apply import Alarms, Applier
 from twistedkv.state.cluster.members import Membership
 from twistedkv.state.lease import Lessor

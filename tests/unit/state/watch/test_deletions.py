@@ -7,7 +7,7 @@ from random import Random
 from twisted.trial.unittest import SynchronousTestCase
 
 from twistedkv.pb.keys import FROM_KEY, prefix_end
-from twistedkv.slices import SLICE, SliceSize, at_once
+from twistedkv.scheduling.slices import SLICE, SliceSize, at_once
 from twistedkv.state.watch.budget import Budget
 from twistedkv.state.watch.events import WatchOptions
 from twistedkv.state.watch.groups import Watch, WatchGroups

@@ -8,7 +8,7 @@ from twistedkv.pb.encode import HeaderEncoder
 from twistedkv.pb.kv_pb2 import Event as EventMessage
 from twistedkv.pb.kv_pb2 import KeyValue
 from twistedkv.pb.rpc_pb2 import ResponseHeader, WatchResponse
-from twistedkv.slices import SLICE, SliceSize, Steps, at_once
+from twistedkv.scheduling.slices import SLICE, SliceSize, Steps, at_once
 from twistedkv.state.watch.budget import Budget
 from twistedkv.state.watch.events import (
     RESPONSE_BYTES,

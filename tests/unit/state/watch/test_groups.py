@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from twistedkv.slices import SLICE, SliceSize, at_once
+from twistedkv.scheduling.slices import SLICE, SliceSize, at_once
 from twistedkv.state.watch.budget import Budget
 from twistedkv.state.watch.events import WatchOptions
 from twistedkv.state.watch.groups import Watch, WatchGroups

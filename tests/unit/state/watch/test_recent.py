@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from twistedkv.slices import SliceSize
+from twistedkv.scheduling.slices import SliceSize
 from twistedkv.state.watch.budget import Budget
 from twistedkv.state.watch.events import Events
 from twistedkv.state.watch.recent import BATCH_BYTES, CHANGE_BYTES, RecentChanges, release

@@ -11,7 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.examples import examples
 from tests.support.steps import entries_of
-from twistedkv.slices import SliceSize, at_once
+from twistedkv.scheduling.slices import SliceSize, at_once
 from twistedkv.storage.backend import FROM_KEY
 from twistedkv.storage.mvcc.chunks import LEASE, REVISION, Evicted, pieces
 from twistedkv.storage.mvcc.index import KeyIndex

@@ -27,7 +27,7 @@ from twistedkv.pb.rpc_pb2 import (
     RequestOp,
     TxnRequest,
 )
-from twistedkv.slices import SLICE, SliceSize, at_once
+from twistedkv.scheduling.slices import SLICE, SliceSize, at_once
 from twistedkv.state.operations import Transaction
 from twistedkv.storage.backend import Batch, Bucket, RevisionRow, last_of
 from twistedkv.storage.memory import MemoryBackend

@@ -23,7 +23,7 @@ from twistedkv.pb.rpc_pb2 import (
     RangeRequest,
     RangeResponse,
 )
-from twistedkv.slices import SLICE
+from twistedkv.scheduling.slices import SLICE
 from twistedkv.state.lease import Lessor
 from twistedkv.state.txn import Executor
 from twistedkv.storage.backend import FROM_KEY, MAX_MAIN, SUB_MASK, BackendError, Batch, Bucket, RevisionRow, pack

@@ -19,7 +19,7 @@ from twistedkv.pb.rpc_pb2 import (
     RangeResponse,
     TxnRequest,
 )
-from twistedkv.slices import SLICE
+from twistedkv.scheduling.slices import SLICE
 from twistedkv.state.responses import ApplyResult
 from twistedkv.storage.backend import pack
 from twistedkv.storage.mvcc import fetching

@@ -20,7 +20,7 @@ from twistedkv.api.rest.problems import Problem, invalid, quoted
 from twistedkv.pb.kv_pb2 import Event
 from twistedkv.pb.rpc_pb2 import WatchResponse
 from twistedkv.protocols.parts import Part, take_fields
-from twistedkv.slices import SLICE, SliceSize, Steps, at_once
+from twistedkv.scheduling.slices import SLICE, SliceSize, Steps, at_once
 
 RETRY_MS: Final = 1000  # after which a client connects again
 COMMENT: Final = b":\n\n"

@@ -24,13 +24,13 @@ from twistedkv.api.rest.exchange import Exchange, Reading
 from twistedkv.api.rest.problems import Kind, Problem
 from twistedkv.api.rest.requests import Request
 from twistedkv.errors import QuotaExceededError, StoppedError
-from twistedkv.fairness import Client, FairQueue
 from twistedkv.protocols.http import Answer
 from twistedkv.protocols.status import LogFailure
 from twistedkv.quotas.accounts import WatchCount
+from twistedkv.scheduling.fairness import Client, FairQueue
+from twistedkv.scheduling.slices import Steps, in_slices
+from twistedkv.scheduling.turns import Slicer
 from twistedkv.server.watch.hub import Observation, WatchHub
-from twistedkv.slices import Steps, in_slices
-from twistedkv.turns import Slicer
 
 MAX_POLL_BYTES: Final = 256 << 20  # of all waiting polls of a member; enough for about 75,000
 MAX_SHARED_POLLS: Final = 50  # of one client; its further polls take its own turns

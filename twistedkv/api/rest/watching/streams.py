@@ -18,16 +18,16 @@ from twistedkv.api.rest.requests import Headers, Request
 from twistedkv.api.rest.watching import events
 from twistedkv.api.rest.watching.events import Cursor, Encoded, Position
 from twistedkv.errors import Code, FutureRevisionError, KVError, RPCError, error_of
-from twistedkv.fairness import Client
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.methods import WATCH
 from twistedkv.protocols.http import Answer, Fields
 from twistedkv.protocols.rpc import Call, Head
 from twistedkv.protocols.status import for_client
-from twistedkv.slices import Steps
+from twistedkv.scheduling.deferreds import DeferredGroup
+from twistedkv.scheduling.fairness import Client
+from twistedkv.scheduling.slices import Steps
+from twistedkv.scheduling.turns import Slicer
 from twistedkv.storage.mvcc.store import Store
-from twistedkv.turns import Slicer
-from twistedkv.waiting.deferreds import DeferredGroup
 
 HEARTBEAT_S: Final = 15.0  # proxies close a response that is silent for a minute
 KEPT_ENCODINGS: Final = 4  # of large responses, for other streams of the same keys

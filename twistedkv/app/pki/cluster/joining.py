@@ -21,13 +21,13 @@ from twistedkv.app.platform import Platform
 from twistedkv.config.invitations import Joined
 from twistedkv.config.options import Config
 from twistedkv.errors import Code, KVError, NotLearnerError, TooManyLearnersError, UnhealthyError
+from twistedkv.files.private import replace_file
 from twistedkv.pb.certificates_pb2 import Invitation, RedeemRequest, RedeemResponse
-from twistedkv.privatefiles import replace_file
 from twistedkv.protocols.tls.issued import signing_request
+from twistedkv.scheduling.repeatederror import RepeatedError
 from twistedkv.server.bootstrap.founding import BootstrapError
 from twistedkv.state.cluster.members import MemberInfo
 from twistedkv.storage.wal.files import WAL
-from twistedkv.waiting.repeatederror import RepeatedError
 
 _REDEEM_RETRY_S: Final = 1.0
 _PROMOTE_RETRY_S: Final = 0.5

@@ -26,11 +26,11 @@ from twistedkv.app.pki.cluster.trust import Trust, refusal
 from twistedkv.app.pki.files.directory import CertificateFileError
 from twistedkv.errors import InvariantError, KVError, StoppedError
 from twistedkv.pb.certificates_pb2 import STEADY
+from twistedkv.scheduling.deferreds import DeferredGroup, first_of
+from twistedkv.scheduling.periodic import PeriodicTask
 from twistedkv.server.metrics.metrics import single
 from twistedkv.state.cluster.register import Register, RegisterChangedError
 from twistedkv.storage.backend import BackendError
-from twistedkv.waiting.deferreds import DeferredGroup, first_of
-from twistedkv.waiting.periodic import PeriodicTask
 
 INTERVAL_S: Final = 0.5  # with the 2 s of protocols/tls/revocation.py, how long a revoked client can stay
 

@@ -15,8 +15,8 @@ from twistedkv.app.pki.files.options import own_files, revoked_file, validity_da
 from twistedkv.app.pki.files.signing import Issuer, subject_of
 from twistedkv.app.pki.files.span import Span
 from twistedkv.config.options import Config
+from twistedkv.files.private import replace_file
 from twistedkv.pb.certificates_pb2 import Authority
-from twistedkv.privatefiles import replace_file
 from twistedkv.protocols.tls.issued import CLIENT_NAME, PEM, Key, is_our_authority, key_pem, new_key, with_authorities
 
 

@@ -28,12 +28,12 @@ from twistedkv.protocols.peer.interfaces import Transport
 from twistedkv.protocols.rpc import Peer
 from twistedkv.protocols.tls.issued import CA_NAME, CLIENT_NAME, key_id_in
 from twistedkv.protocols.tls.refusals import Enforcement, Origin
+from twistedkv.scheduling.deferreds import all_of
 from twistedkv.server.auth.earlycalls import WhenApplied
 from twistedkv.server.peersite import PeerRequest, PeerSite
 from twistedkv.state.apply import Applier
 from twistedkv.state.cluster.members import MemberInfo, Membership
 from twistedkv.state.cluster.register import Register, RegisterChangedError, revocation
-from twistedkv.waiting.deferreds import all_of
 
 CONFIRM_PATH: Final = "/twistedkv/certificates/revoked"  # on the peer port; the body is a log index, in decimal
 CONFIRM_S: Final = 10.0  # how long a member has to confirm

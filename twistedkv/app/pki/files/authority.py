@@ -14,7 +14,7 @@ from cryptography import x509
 from twistedkv.app.pki.files.directory import CertificateFileError, Certificates, Pair, read_keys
 from twistedkv.app.pki.files.signing import Issuer
 from twistedkv.app.pki.files.span import Span
-from twistedkv.privatefiles import replace_file
+from twistedkv.files.private import replace_file
 from twistedkv.protocols.tls.issued import CA_NAME, PEM, Key, key_pem
 
 

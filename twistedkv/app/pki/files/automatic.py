@@ -20,7 +20,7 @@ from twistedkv.app.platform import Platform
 from twistedkv.config.addresses import is_wildcard
 from twistedkv.config.options import Config
 from twistedkv.config.urls import Url
-from twistedkv.privatefiles import make_directory
+from twistedkv.files.private import make_directory
 from twistedkv.protocols.tls.issued import PEER_NAME
 
 _log = Logger()

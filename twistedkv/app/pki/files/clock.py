@@ -32,7 +32,7 @@ from twistedkv.app.pki.files.options import own_files, validity_days
 from twistedkv.app.pki.files.signing import BACKDATE, CA_DAYS, date_of
 from twistedkv.app.pki.files.span import Span
 from twistedkv.config.options import Config
-from twistedkv.privatefiles import replace_file
+from twistedkv.files.private import replace_file
 from twistedkv.protocols.tls.issued import is_our_authority
 
 CONFIRMED_AFTER: Final = timedelta(days=3)

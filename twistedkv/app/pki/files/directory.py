@@ -12,7 +12,7 @@ from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec, ed448, ed25519, rsa
 
-from twistedkv.privatefiles import keep_private, make_directory, replace_file
+from twistedkv.files.private import keep_private, make_directory, replace_file
 from twistedkv.protocols.tls.issued import CLIENT_NAME, PEER_NAME, PEM_KEY, SERVER_NAME, Key, key_pem, new_key
 
 _SupportedKey = rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey | ed25519.Ed25519PrivateKey | ed448.Ed448PrivateKey

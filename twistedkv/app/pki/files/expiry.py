@@ -17,7 +17,7 @@ from twisted.logger import Logger
 from twistedkv.protocols.tls.certificates import common_name
 from twistedkv.protocols.tls.contexts import CertificateError
 from twistedkv.protocols.tls.layer import ClientContext, ServerContext
-from twistedkv.waiting.periodic import PeriodicTask
+from twistedkv.scheduling.periodic import PeriodicTask
 
 DAY_S: Final = 86_400.0
 WARNED_DAYS: Final = 30

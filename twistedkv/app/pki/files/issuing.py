@@ -51,7 +51,7 @@ from twistedkv.app.pki.files.signing import (
     subject_of,
 )
 from twistedkv.app.pki.files.span import Span
-from twistedkv.privatefiles import replace_file
+from twistedkv.files.private import replace_file
 from twistedkv.protocols.tls.certificates import common_name, is_good_for
 from twistedkv.protocols.tls.issued import (
     CLIENT_NAME,

@@ -18,7 +18,7 @@ from sqlalchemy.exc import SQLAlchemyError
 
 from twistedkv.app.pki.files.authority import ensure_issuers, keeps_key_elsewhere, trusted_authorities
 from twistedkv.app.pki.files.directory import CertificateFileError, Certificates, Pair
-from twistedkv.privatefiles import make_directory, replace_file
+from twistedkv.files.private import make_directory, replace_file
 from twistedkv.protocols.tls.certificates import common_name
 from twistedkv.protocols.tls.issued import CA_NAME, is_our_authority
 from twistedkv.storage.backend import BackendError

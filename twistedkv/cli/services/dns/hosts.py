@@ -19,7 +19,7 @@ from twisted.python.failure import Failure
 
 from twistedkv.cli.services.dns.wire import Address
 from twistedkv.cli.services.following import say
-from twistedkv.waiting.deferreds import DeferredGroup
+from twistedkv.scheduling.deferreds import DeferredGroup
 
 FRESH_S: Final = 5.0  # getaddrinfo does not tell the TTL
 MAX_WAIT_S: Final = 2.0  # glibc gives up on a server after five seconds

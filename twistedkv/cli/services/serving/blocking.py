@@ -13,7 +13,7 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.python.failure import Failure
 
 from twistedkv.client.discovery.catalog import Catalog
-from twistedkv.waiting.deferreds import DeferredGroup
+from twistedkv.scheduling.deferreds import DeferredGroup
 
 MAX_WAIT_S: Final = 600.0  # as in Consul
 

@@ -16,7 +16,7 @@ from twisted.python.failure import Failure
 from twisted.web.server import NOT_DONE_YET, Request
 from zope.interface import implementer
 
-from twistedkv.waiting.deferreds import DeferredGroup
+from twistedkv.scheduling.deferreds import DeferredGroup
 
 IDLE_S: Final = 120  # longer than the time between two questions of Prometheus
 PIECE_BYTES: Final = 64 << 10

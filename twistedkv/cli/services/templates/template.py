@@ -22,7 +22,7 @@ from twistedkv.cli.services.templates.lines import END_LINE, end_line, with_whol
 from twistedkv.cli.terminal import printable
 from twistedkv.client.kv.instances import Instance
 from twistedkv.errors import KVError
-from twistedkv.reactor import Reactor
+from twistedkv.scheduling.reactor import Reactor
 
 _EDIT_CHECK_S: Final = 1.0  # how often the files are checked for changes
 _INSTANCE: Final = f"'{Instance.__module__}.{Instance.__name__} object'"  # as Jinja2 names the type

@@ -15,7 +15,7 @@ from twistedkv.client.concurrency.checks.names import look_up
 from twistedkv.client.concurrency.checks.network import NetworkProbe
 from twistedkv.client.concurrency.checks.steps import run_blocking
 from twistedkv.client.concurrency.checks.targets import Target, is_url, parse_target
-from twistedkv.waiting.durations import in_seconds
+from twistedkv.scheduling.durations import in_seconds
 
 _PROBES: Final = {"tcp": NetworkProbe, "http": HttpProbe, "grpc": GrpcProbe}
 

@@ -13,7 +13,7 @@ from twistedkv.client.concurrency.checks.outcomes import Excerpt, FailedError, N
 from twistedkv.client.concurrency.checks.steps import Steps, Wait
 from twistedkv.client.concurrency.checks.threads import start_thread
 from twistedkv.client.concurrency.checks.timing import LONGEST_S
-from twistedkv.waiting.commands import run_command
+from twistedkv.scheduling.commands import run_command
 
 _NOT_FOUND_STATUS: Final = 127  # of a shell
 _READ_BYTES: Final = 64 * 1024

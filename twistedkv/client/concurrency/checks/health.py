@@ -15,7 +15,7 @@ from twistedkv.client.concurrency.checks.check import Check
 from twistedkv.client.concurrency.checks.outcomes import CannotCheckError
 from twistedkv.client.concurrency.checks.runners import Shared
 from twistedkv.client.kv.statuses import CheckResult
-from twistedkv.reactor import Reactor
+from twistedkv.scheduling.reactor import Reactor
 
 _LOGGED_LENGTH: Final = 200  # of an output
 _PLACE_IN_PYTHON: Final = re.compile(r" \(_ssl\.c:\d+\)")

@@ -15,8 +15,8 @@ from twisted.python.failure import Failure
 from twistedkv.client.concurrency.checks.outcomes import FailedError, NoAnswerError
 from twistedkv.client.concurrency.checks.threads import in_thread
 from twistedkv.client.concurrency.checks.timing import within
-from twistedkv.reactor import Reactor
-from twistedkv.waiting.deferreds import DeferredGroup
+from twistedkv.scheduling.deferreds import DeferredGroup
+from twistedkv.scheduling.reactor import Reactor
 
 _FRESH_S: Final = 5.0
 

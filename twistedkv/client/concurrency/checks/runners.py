@@ -21,7 +21,7 @@ from twistedkv.client.concurrency.checks.outcomes import CannotCheckError, Excer
 from twistedkv.client.concurrency.checks.steps import run_on_reactor
 from twistedkv.client.concurrency.checks.threads import in_thread
 from twistedkv.client.concurrency.checks.timing import Batches, Gate, within
-from twistedkv.reactor import Reactor
+from twistedkv.scheduling.reactor import Reactor
 
 MAX_COMMANDS: Final = 8  # at a time, and as many again of those that are slow; see _NEW_COMMAND_S
 MAX_LOOKUPS: Final = 8

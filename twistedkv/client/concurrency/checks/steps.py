@@ -20,7 +20,7 @@ from zope.interface import implementer
 
 from twistedkv.client.concurrency.checks.outcomes import NoAnswerError
 from twistedkv.client.concurrency.checks.timing import LONGEST_S, Deadline
-from twistedkv.reactor import Reactor
+from twistedkv.scheduling.reactor import Reactor
 
 T = TypeVar("T")
 

@@ -11,7 +11,7 @@ from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
 from twistedkv.client.concurrency.checks.outcomes import CannotCheckError
-from twistedkv.reactor import Reactor
+from twistedkv.scheduling.reactor import Reactor
 
 T = TypeVar("T")
 

@@ -15,7 +15,7 @@ from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import PermissionDeniedError
 from twistedkv.pb.methods import TXN
 from twistedkv.pb.rpc_pb2 import DeleteRangeRequest, RequestOp, TxnRequest
-from twistedkv.waiting.deferreds import all_of
+from twistedkv.scheduling.deferreds import all_of
 
 _MAX_ASKED: Final = 16  # services at a time
 _MAX_NAMED: Final = 3  # prefixes in one line of the log

@@ -20,7 +20,7 @@ from twistedkv.client.kv.statuses import Report, maintenance_key, report_key
 from twistedkv.client.kv.txn import Key
 from twistedkv.pb.kv_pb2 import KeyValue
 from twistedkv.pb.rpc_pb2 import PutRequest, RequestOp, TxnRequest, TxnResponse
-from twistedkv.reactor import Reactor
+from twistedkv.scheduling.reactor import Reactor
 
 _log = Logger()
 

@@ -25,7 +25,7 @@ from twistedkv.client.transport.endpoints import ConnectError
 from twistedkv.client.transport.retry import is_outage
 from twistedkv.errors import Code, KVError, LeaseNotFoundError, PermissionDeniedError, QuotaExceededError, RPCError
 from twistedkv.pb.keys import as_bytes
-from twistedkv.waiting.deferreds import DeferredGroup, first_of
+from twistedkv.scheduling.deferreds import DeferredGroup, first_of
 
 _REPAIR_PAUSE_S: Final = 0.05  # limits the writes if another program deletes a key again and again
 _OUTAGE_PAUSE_S: Final = 0.25  # at most; after an outage, readers wait for the keys

@@ -15,7 +15,7 @@ from twisted.python.failure import Failure
 from twistedkv.client.awaitable import is_cancellation
 from twistedkv.client.concurrency.checks import Check, Health
 from twistedkv.client.kv.statuses import CheckResult
-from twistedkv.reactor import Reactor
+from twistedkv.scheduling.reactor import Reactor
 
 OUTPUT_INTERVAL_S: Final = 5.0  # an output may differ each time, for example if it has the time of day
 _TRIAL_MARGIN_S: Final = 1.0  # a check may have to wait for its turn

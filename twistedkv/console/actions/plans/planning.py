@@ -20,7 +20,7 @@ from twistedkv.console.sessions import Session
 from twistedkv.errors import CompactedError, KVError, RPCError
 from twistedkv.keyspace.plans.plan import ENTRY_BYTES, Action, Change, Plan
 from twistedkv.keyspace.plans.planner import Leases, Planner, PlanTooLargeError
-from twistedkv.waiting.deferreds import DeferredGroup
+from twistedkv.scheduling.deferreds import DeferredGroup
 
 _PAUSE_S: Final = 0.005  # now and then, so that a member has time for other clients
 _BACKUPS: Final = "Older values can be fetched from a backup: see `tkv snapshot list` and `tkv snapshot restore`"

@@ -16,7 +16,7 @@ from typing import Final
 
 from sqlalchemy import URL
 
-from twistedkv.privatefiles import sync_directory
+from twistedkv.files.private import sync_directory
 from twistedkv.storage.backend import DamagedError, UnreadableError
 from twistedkv.storage.wal.disk import CHECK_THE_DISK, drop_cache
 

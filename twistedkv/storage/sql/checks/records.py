@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from sqlalchemy import Connection, bindparam, func, select
 
-from twistedkv.slices import in_slices
+from twistedkv.scheduling.slices import in_slices
 from twistedkv.storage.backend import Bucket, DamagedError
 from twistedkv.storage.checksums import record_checksum
 from twistedkv.storage.mvcc.moment import MixedStateError

@@ -7,7 +7,7 @@ from functools import cache
 
 from sqlalchemy import BigInteger, Connection, LargeBinary, bindparam, func, select, update
 
-from twistedkv.slices import in_slices
+from twistedkv.scheduling.slices import in_slices
 from twistedkv.storage.backend import SUB_MASK, DamagedError, RevisionRow, last_of, main_of, pack
 from twistedkv.storage.checksums import with_checksums
 from twistedkv.storage.mvcc.store import META_COMPACTED, META_LIVE

@@ -30,7 +30,7 @@ from sqlalchemy import (
     select,
 )
 
-from twistedkv.slices import in_slices
+from twistedkv.scheduling.slices import in_slices
 from twistedkv.storage.backend import FROM_KEY, MAX_MAIN, DamagedError, RevisionRow, main_of, pack
 from twistedkv.storage.checksums import verified_entries, verified_rows
 from twistedkv.storage.paging import KeyColumns, Page, take_page

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from sqlalchemy import BigInteger, Connection, bindparam, func, literal_column, not_, or_, select
 
-from twistedkv.slices import in_slices
+from twistedkv.scheduling.slices import in_slices
 from twistedkv.storage.backend import pack
 from twistedkv.storage.previous import PreviousRow
 from twistedkv.storage.sql.dialect import SeekingDialect, constant

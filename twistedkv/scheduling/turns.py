@@ -1,4 +1,4 @@
-"""Shares the reactor's turns between work that runs in slices (:mod:`twistedkv.slices`) and everything else."""
+"""Shares the reactor's turns between work that runs in slices (:mod:`twistedkv.scheduling.slices`) and everything else."""
 
 from __future__ import annotations
 
@@ -13,8 +13,8 @@ from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.python.failure import Failure
 
 from twistedkv.errors import StoppedError
-from twistedkv.fairness import MEMBER, Client, Contention, FairQueue
-from twistedkv.slices import SLICE, SliceSize, Steps
+from twistedkv.scheduling.fairness import MEMBER, Client, Contention, FairQueue
+from twistedkv.scheduling.slices import SLICE, SliceSize, Steps
 
 T = TypeVar("T")
 

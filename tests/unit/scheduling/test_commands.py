@@ -10,7 +10,7 @@ from threading import Event
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from twistedkv.waiting.commands import run_command
+from twistedkv.scheduling.commands import run_command
 
 
 class RunCommandTests(SynchronousTestCase):

@@ -13,8 +13,8 @@ from twistedkv.app.data.directory import DataDirectory
 from twistedkv.app.process.logging import Log
 from twistedkv.cli.localcluster import LocalCluster
 from twistedkv.config.load import load_config
+from twistedkv.files.private import keep_private, make_directory, replacing
 from twistedkv.plugins.sqlite import sqlite
-from twistedkv.privatefiles import keep_private, make_directory, replacing
 
 
 class _Case(SynchronousTestCase):

@@ -12,7 +12,7 @@ from twisted.internet.task import LoopingCall
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from twistedkv.waiting.repeatederror import RepeatedError
+from twistedkv.scheduling.repeatederror import RepeatedError
 
 _log = Logger()
 

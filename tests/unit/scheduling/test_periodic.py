@@ -9,7 +9,7 @@ from twisted.internet.task import Clock
 from twisted.logger import LogLevel, capturedLogs
 from twisted.trial.unittest import SynchronousTestCase
 
-from twistedkv.waiting.periodic import PeriodicCall, PeriodicTask
+from twistedkv.scheduling.periodic import PeriodicCall, PeriodicTask
 
 INTERVAL_S = 10.0
 

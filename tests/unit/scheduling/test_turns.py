@@ -7,8 +7,8 @@ from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
 from twistedkv.errors import StoppedError
-from twistedkv.slices import at_once
-from twistedkv.turns import Slicer
+from twistedkv.scheduling.slices import at_once
+from twistedkv.scheduling.turns import Slicer
 
 
 class CompiledSteps(Generator):

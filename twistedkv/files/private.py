@@ -12,7 +12,7 @@ from typing import BinaryIO, Final
 
 from twisted.logger import Logger
 
-from twistedkv.fileaccess import Access
+from twistedkv.files.access import Access
 
 OTHERS: Final = stat.S_IRWXG | stat.S_IRWXO
 

@@ -5,7 +5,7 @@ from random import Random
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from twistedkv.fairness import MEMBER, NEW_IN_A_ROW, SHARED_FOR_S, Contention, FairQueue, client_of
+from twistedkv.scheduling.fairness import MEMBER, NEW_IN_A_ROW, SHARED_FOR_S, Contention, FairQueue, client_of
 
 
 def queue_of(*items):

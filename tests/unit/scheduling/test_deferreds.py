@@ -3,7 +3,7 @@
 from twisted.internet.defer import CancelledError, Deferred, succeed
 from twisted.trial.unittest import SynchronousTestCase
 
-from twistedkv.waiting.deferreds import DeferredGroup, all_of
+from twistedkv.scheduling.deferreds import DeferredGroup, all_of
 
 
 class DeferredGroupTests(SynchronousTestCase):

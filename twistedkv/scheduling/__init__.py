@@ -1,0 +1,1 @@
+"""Scheduling of work on the reactor: time slices, fair queues, periodic tasks, backoff and timeouts."""

@@ -1,1 +1,0 @@
-"""Waiting for events, and repeating work. The server, the client library and the command line all use these."""
