@@ -27,7 +27,7 @@ from tests.support.clients.twistedkvctl import environment_at
 from tests.support.clients.v3 import GrpcioClient
 from tests.support.servers.cluster import until
 from tests.support.servers.processes import TLSFiles, TwistedkvProcess, cpu_seconds_of, free_ports
-from twistedkv.client.kv.instances import Instance
+from twistedkv.client.discovery.instances import Instance
 from twistedkv.pb.rpc_pb2 import PutRequest, RangeRequest, RangeResponse
 
 SERVICES, EACH = 500, 20

@@ -11,8 +11,8 @@ from playwright.sync_api import Locator, expect
 
 from tests.console.browser import NARROW, BrowserCase, SharedServerCase, browser
 from tests.support.console import PASSWORD
-from twistedkv.client.kv.instances import Instance
-from twistedkv.client.kv.statuses import CheckResult, Report, maintenance_key, report_key
+from twistedkv.client.discovery.instances import Instance
+from twistedkv.client.discovery.statuses import CheckResult, Report, maintenance_key, report_key
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.auth_pb2 import Permission
 

@@ -23,7 +23,7 @@ from tests.support.peernet import CLUSTER, Network
 from tests.support.rest import STREAM, Connection, RestMember
 from tests.support.services import ServingMember
 from twistedkv.api.http.jsonpb import from_json, to_json
-from twistedkv.client.kv.instances import Instance
+from twistedkv.client.discovery.instances import Instance
 from twistedkv.config.invitations import Token
 from twistedkv.config.urls import Url
 from twistedkv.gocompat.jsonparse import JSONError

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from tests.support.memorycommands import MemoryCommandCase
-from twistedkv.client.kv.instances import Instance
-from twistedkv.client.kv.statuses import CheckResult, Report, maintenance_key, report_key
+from twistedkv.client.discovery.instances import Instance
+from twistedkv.client.discovery.statuses import CheckResult, Report, maintenance_key, report_key
 from twistedkv.pb.methods import LEASE_GRANT, LEASE_REVOKE, TXN
 from twistedkv.pb.rpc_pb2 import (
     DeleteRangeRequest,

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from tests.support.memorycommands import MemoryCommandCase
 from twistedkv.client.discovery.catalog import Catalog
-from twistedkv.client.kv.instances import Instance
-from twistedkv.client.kv.statuses import CheckResult, Report, report_key
+from twistedkv.client.discovery.instances import Instance
+from twistedkv.client.discovery.statuses import CheckResult, Report, report_key
 
 
 class ServedCatalogCase(MemoryCommandCase):

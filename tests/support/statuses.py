@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from twistedkv.client.kv.instances import Instance
-from twistedkv.client.kv.statuses import CheckResult, Maintenance, Report, maintenance_key, report_key
+from twistedkv.client.discovery.instances import Instance
+from twistedkv.client.discovery.statuses import CheckResult, Maintenance, Report, maintenance_key, report_key
 from twistedkv.pb.rpc_pb2 import DeleteRangeRequest, PutRequest, RequestOp, TxnRequest
 
 

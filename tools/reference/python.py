@@ -19,7 +19,7 @@ from typing import Any, Final
 
 from twistedkv import client, embed, testing
 from twistedkv.app.service import MemberService
-from twistedkv.client.kv.statuses import Maintenance
+from twistedkv.client.discovery.statuses import Maintenance
 from twistedkv.errors import KVError
 
 _INTRODUCTION: Final = """\

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 from click.shell_completion import CompletionItem
 
-from twistedkv.client.finding.choices import PREFIXES, Choices
+from twistedkv.client.config.choices import PREFIXES, Choices
 from twistedkv.gocompat.durations import duration_text, parse_duration_s
 
 if TYPE_CHECKING:

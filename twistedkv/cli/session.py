@@ -18,7 +18,7 @@ from twistedkv.cli.command import settings
 from twistedkv.cli.connections.target import Target
 from twistedkv.cli.failures import SignalError
 from twistedkv.cli.options import Settings
-from twistedkv.client.finding.target import lacks_certificates, own_certificates_now
+from twistedkv.client.config.target import lacks_certificates, own_certificates_now
 from twistedkv.client.transport.renewal import RENEWAL_LOG, is_check_due
 from twistedkv.client.transport.retry import SERVER_FAILED, has_done_nothing
 from twistedkv.errors import Code, KVError, RateLimitedError

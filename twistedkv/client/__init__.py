@@ -18,7 +18,6 @@ if _typing.TYPE_CHECKING:  # "as" tells type checkers that a name is public
     from twistedkv.client.blocking.wrappers import BlockingRegistration as BlockingRegistration
     from twistedkv.client.client import Client as Client
     from twistedkv.client.client import Pairs as Pairs
-    from twistedkv.client.concurrency.checks import Check as Check
     from twistedkv.client.concurrency.decoded import DecodedMirror as DecodedMirror
     from twistedkv.client.concurrency.election import Election as Election
     from twistedkv.client.concurrency.election import NobodyElectedError as NobodyElectedError
@@ -28,17 +27,18 @@ if _typing.TYPE_CHECKING:  # "as" tells type checkers that a name is public
     from twistedkv.client.concurrency.lock import Lock as Lock
     from twistedkv.client.concurrency.lock import LockLostError as LockLostError
     from twistedkv.client.concurrency.mirror import Mirror as Mirror
-    from twistedkv.client.concurrency.registration import Registration as Registration
+    from twistedkv.client.config.choices import SetupError as SetupError
     from twistedkv.client.discovery.catalog import Catalog as Catalog
-    from twistedkv.client.finding.choices import SetupError as SetupError
+    from twistedkv.client.discovery.checks import Check as Check
+    from twistedkv.client.discovery.instances import Instance as Instance
+    from twistedkv.client.discovery.instances import instances_in as instances_in
+    from twistedkv.client.discovery.registration import Registration as Registration
+    from twistedkv.client.discovery.statuses import CheckResult as CheckResult
+    from twistedkv.client.discovery.statuses import State as State
+    from twistedkv.client.discovery.statuses import Status as Status
     from twistedkv.client.kv.changes import Change as Change
     from twistedkv.client.kv.changes import Changes as Changes
-    from twistedkv.client.kv.instances import Instance as Instance
-    from twistedkv.client.kv.instances import instances_in as instances_in
     from twistedkv.client.kv.rangereader import RangeReader as RangeReader
-    from twistedkv.client.kv.statuses import CheckResult as CheckResult
-    from twistedkv.client.kv.statuses import State as State
-    from twistedkv.client.kv.statuses import Status as Status
     from twistedkv.client.kv.times import NoTimesError as NoTimesError
     from twistedkv.client.kv.times import TooEarlyError as TooEarlyError
     from twistedkv.client.kv.txn import Field as Field
@@ -72,20 +72,20 @@ _MODULES = {
         "BlockingRegistration",
     ],
     "client.client": ["Client", "Pairs"],
-    "client.concurrency.checks": ["Check"],
+    "client.discovery.checks": ["Check"],
     "client.concurrency.decoded": ["DecodedMirror"],
     "client.concurrency.election": ["Election", "NobodyElectedError", "NotElectedError"],
     "client.concurrency.leading": ["Leading"],
     "client.concurrency.lease": ["Lease"],
     "client.concurrency.lock": ["Lock", "LockLostError"],
     "client.concurrency.mirror": ["Mirror"],
-    "client.concurrency.registration": ["Registration"],
+    "client.discovery.registration": ["Registration"],
     "client.discovery.catalog": ["Catalog"],
-    "client.finding.choices": ["SetupError"],
+    "client.config.choices": ["SetupError"],
     "client.kv.changes": ["Change", "Changes"],
-    "client.kv.instances": ["Instance", "instances_in"],
+    "client.discovery.instances": ["Instance", "instances_in"],
     "client.kv.rangereader": ["RangeReader"],
-    "client.kv.statuses": ["CheckResult", "State", "Status"],
+    "client.discovery.statuses": ["CheckResult", "State", "Status"],
     "client.kv.times": ["NoTimesError", "TooEarlyError"],
     "client.kv.txn": ["Field", "GrantedLease", "Key", "Outcome"],
     "client.kv.values": ["ContentionError"],

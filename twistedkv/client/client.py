@@ -16,13 +16,13 @@ from twistedkv.client.concurrency.leading import Leading
 from twistedkv.client.concurrency.lease import Lease
 from twistedkv.client.concurrency.lock import LeasedLock, Lock
 from twistedkv.client.concurrency.mirror import Mirror
-from twistedkv.client.concurrency.registration import Checks, Registration
 from twistedkv.client.discovery.catalog import Catalog
+from twistedkv.client.discovery.instances import Instance
+from twistedkv.client.discovery.registration import Checks, Registration
+from twistedkv.client.discovery.statuses import passing, read_statuses
 from twistedkv.client.kv.changes import Change, Changes
 from twistedkv.client.kv.expiring import checked_ttl, delete_with_lease, put_expiring
-from twistedkv.client.kv.instances import Instance
 from twistedkv.client.kv.rangereader import RangeReader
-from twistedkv.client.kv.statuses import passing, read_statuses
 from twistedkv.client.kv.times import revision_at, times_of
 from twistedkv.client.kv.txn import GrantedLease, Outcome, granted_id, put_request
 from twistedkv.client.kv.values import decoded, on_json, replace_value, to_json

@@ -6,8 +6,8 @@ from collections.abc import Iterable, Sequence
 from functools import partial
 from typing import Final, NoReturn
 
-from twistedkv.client.finding.choices import SetupError, from_environment
-from twistedkv.client.finding.target import Target, lacks_certificates, own_certificates_now
+from twistedkv.client.config.choices import SetupError, from_environment
+from twistedkv.client.config.target import Target, lacks_certificates, own_certificates_now
 from twistedkv.client.transport.autosync import KnownMembers
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.endpoints import Endpoint, split_endpoints

@@ -20,8 +20,8 @@ from tests.support.servers.consul import program, start_consul, start_traefik
 from tests.support.servers.processes import HANG_S, TwistedkvProcess, free_ports
 from tests.support.servers.prometheus import PrometheusProcess
 from tests.support.statuses import gone, registered
-from twistedkv.client.kv.instances import Instance
-from twistedkv.client.kv.statuses import CheckResult
+from twistedkv.client.discovery.instances import Instance
+from twistedkv.client.discovery.statuses import CheckResult
 from twistedkv.pb.rpc_pb2 import TxnRequest
 
 HOST: Final = "127.0.0.1"

@@ -15,8 +15,8 @@ from tests.support.clients.twistedkvctl import CommandCase
 from tests.support.programs import require
 from tests.support.servers.cluster import until
 from tests.support.servers.processes import HANG_S, TwistedkvProcess, free_ports
-from twistedkv.client.kv.instances import Instance
-from twistedkv.client.kv.statuses import CheckResult, Maintenance, Report, maintenance_key, report_key
+from twistedkv.client.discovery.instances import Instance
+from twistedkv.client.discovery.statuses import CheckResult, Maintenance, Report, maintenance_key, report_key
 from twistedkv.pb.rpc_pb2 import DeleteRangeRequest
 
 _CONFIGURATION: Final = """

@@ -19,7 +19,7 @@ from tests.support.clients.twistedkvctl import CommandCase
 from tests.support.servers.command import CommandProcess
 from tests.support.servers.owncertificates import OwnCertificatesProcess
 from tests.support.servers.processes import HANG_S, ServerProcess, TwistedkvProcess
-from twistedkv.client.finding.certificates import uses_tls
+from twistedkv.client.config.certificates import uses_tls
 
 
 class ProcessWithOptions(CommandProcess):

@@ -12,7 +12,7 @@ from tests.support.clients.programs import TWISTEDKVCTL, run
 from tests.support.servers.cluster import until
 from tests.system.client.programs import ProgramCase
 from twistedkv.client import Instance
-from twistedkv.client.kv.statuses import parse_entry, report_key
+from twistedkv.client.discovery.statuses import parse_entry, report_key
 
 WEB, DB = Instance("web", "a:1"), Instance("db", "a:2")
 FILE = "services:\n- {name: web, address: 'a:1'}\n"

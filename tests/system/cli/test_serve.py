@@ -15,7 +15,7 @@ from tests.support.clients.twistedkvctl import CommandCase
 from tests.support.servers.cluster import until
 from tests.support.servers.processes import HANG_S, TwistedkvProcess, free_ports
 from twistedkv.cli.failures import Status
-from twistedkv.client.kv.instances import Instance
+from twistedkv.client.discovery.instances import Instance
 
 
 class RefusalTests(CommandCase):

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from twistedkv.client.finding import certificates
+from twistedkv.client.config import certificates
 
 _LISTENER = "   0: 0100007F:094B 00000000:0000 0A 00000000:00000000 00:00000000 00000000     0        0 {inode} 1\n"
 

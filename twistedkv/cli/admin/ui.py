@@ -18,7 +18,7 @@ from twistedkv.cli.connections.target import Target
 from twistedkv.cli.failures import CommandError
 from twistedkv.cli.session import connected
 from twistedkv.client import methods
-from twistedkv.client.finding.target import profile_name
+from twistedkv.client.config.target import profile_name
 from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import PermissionDeniedError
 from twistedkv.pb.rpc_pb2 import RangeRequest

@@ -10,7 +10,7 @@ from typing import Final
 
 from twistedkv.app.pki.files.directory import Certificates, own_key
 from twistedkv.cli.failures import CommandError, Status
-from twistedkv.client.finding.profiles import Profile, profiles_file
+from twistedkv.client.config.profiles import Profile, profiles_file
 from twistedkv.client.invitations import attempts_in, begin_attempt, name_of, redeem
 from twistedkv.client.transport.cafile import authorities_in, ids_of, issuer_ids
 from twistedkv.client.transport.renewal import check_file, save_authorities

@@ -20,8 +20,8 @@ from twistedkv.cli.options import Settings
 from twistedkv.cli.session import open_channel, process_reactor, run_reactor
 from twistedkv.cli.terminal import prompting, show_table
 from twistedkv.client import methods
-from twistedkv.client.finding.profiles import LOCAL, Profile
-from twistedkv.client.finding.target import overriding_variables, use_own_certificates
+from twistedkv.client.config.profiles import LOCAL, Profile
+from twistedkv.client.config.target import overriding_variables, use_own_certificates
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.endpoints import LOOPBACK_HOSTS, ConnectError, Endpoint
 from twistedkv.errors import AuthFailedError, Code, KVError, PermissionDeniedError, UserEmptyError, UserNotFoundError

@@ -11,7 +11,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from twistedkv.cli.failures import CommandError, Status
-from twistedkv.client.finding.profiles import Profile, Profiles
+from twistedkv.client.config.profiles import Profile, Profiles
 from twistedkv.client.transport.cafile import authorities_in, ids_of, issuer_ids
 from twistedkv.client.transport.endpoints import LOOPBACK_HOSTS, Endpoint
 

@@ -1,4 +1,4 @@
-"""What a command adds to :mod:`twistedkv.client.finding`: prompts, exit statuses, and saving profiles."""
+"""What a command adds to :mod:`twistedkv.client.config`: prompts, exit statuses, and saving profiles."""
 
 from __future__ import annotations
 
@@ -14,10 +14,10 @@ import click
 
 from twistedkv.cli.failures import BAD_FORMAT, CommandError, Status
 from twistedkv.cli.options import FORMATS, Settings, print_settings
-from twistedkv.client.finding import profiles as stored
-from twistedkv.client.finding import target as finding
-from twistedkv.client.finding.choices import SetupError
-from twistedkv.client.finding.profiles import Profiles, profiles_file
+from twistedkv.client.config import profiles as stored
+from twistedkv.client.config import target as finding
+from twistedkv.client.config.choices import SetupError
+from twistedkv.client.config.profiles import Profiles, profiles_file
 
 DEFAULT_ENDPOINT: Final = finding.DEFAULT_ENDPOINT
 _STATUSES: Final = {

@@ -11,7 +11,7 @@ from twistedkv.cli.connections.target import Target
 from twistedkv.cli.failures import CommandError
 from twistedkv.cli.options import Settings
 from twistedkv.cli.session import run_connected
-from twistedkv.client.finding.target import lacks_certificates
+from twistedkv.client.config.target import lacks_certificates
 from twistedkv.client.transport.endpoints import ConnectError, Endpoint
 from twistedkv.client.transport.renewal import is_check_due
 from twistedkv.errors import AuthNotEnabledError, KVError

@@ -21,7 +21,7 @@ from twistedkv.cli.failures import CommandError, Status, hint
 from twistedkv.cli.output import Fields, Line, Unquoted, header_fields, pair_fields, pair_lines, quoted, show
 from twistedkv.cli.programs import KILL_AFTER_S, Program, reaping_orphans, signal_group_option
 from twistedkv.cli.session import run_connected
-from twistedkv.client.finding.choices import PREFIXES
+from twistedkv.client.config.choices import PREFIXES
 from twistedkv.client.kv.watcher import Watcher, cancel_error
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.endpoints import ConnectError

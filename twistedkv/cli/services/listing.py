@@ -16,8 +16,8 @@ from twistedkv.cli.services.following import log_to_terminal, say
 from twistedkv.cli.services.web import described_status
 from twistedkv.cli.session import connected
 from twistedkv.cli.terminal import printable, show_table
-from twistedkv.client.kv.instances import SERVICES, is_service_name
-from twistedkv.client.kv.statuses import STATUSES, State, Status, read_entries, statuses_of
+from twistedkv.client.discovery.instances import SERVICES, is_service_name
+from twistedkv.client.discovery.statuses import STATUSES, State, Status, read_entries, statuses_of
 from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import PermissionDeniedError
 

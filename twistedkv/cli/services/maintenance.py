@@ -17,8 +17,8 @@ from twistedkv.cli.services.listing import reading_instances, service_name
 from twistedkv.cli.services.web import described_status
 from twistedkv.cli.session import connected
 from twistedkv.cli.terminal import printable
-from twistedkv.client.kv.instances import Instance
-from twistedkv.client.kv.statuses import (
+from twistedkv.client.discovery.instances import Instance
+from twistedkv.client.discovery.statuses import (
     MAX_REASON_LENGTH,
     STATUSES,
     Entry,

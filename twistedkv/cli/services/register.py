@@ -20,8 +20,8 @@ from twistedkv.cli.services.following import Wait, log_to_terminal, stop_timeout
 from twistedkv.cli.services.readiness import notify_ready, withholding_readiness
 from twistedkv.cli.services.servicefile import ServiceFile, instance_with_port
 from twistedkv.cli.session import connected
-from twistedkv.client.concurrency.checks import Check
-from twistedkv.client.concurrency.registration import Offer, Registrations
+from twistedkv.client.discovery.checks import Check
+from twistedkv.client.discovery.registration import Offer, Registrations
 from twistedkv.client.transport.channel import Channel
 from twistedkv.scheduling.deferreds import first_of
 from twistedkv.scheduling.reactor import Reactor

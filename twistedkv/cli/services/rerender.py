@@ -15,11 +15,11 @@ from twistedkv.cli.services.following import Attempts, Reading, say
 from twistedkv.cli.services.output import Output
 from twistedkv.cli.services.readiness import notify_ready
 from twistedkv.cli.services.templates import Functions, Template
-from twistedkv.client.concurrency.checks import in_thread
 from twistedkv.client.discovery.catalog import Catalog
+from twistedkv.client.discovery.checks import in_thread
 from twistedkv.client.discovery.contact import Probe
-from twistedkv.client.kv.instances import SERVICES, Instance, OnMalformed, log_malformed
-from twistedkv.client.kv.statuses import STATUSES, entries_in, passing, statuses_of
+from twistedkv.client.discovery.instances import SERVICES, Instance, OnMalformed, log_malformed
+from twistedkv.client.discovery.statuses import STATUSES, entries_in, passing, statuses_of
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.retry import is_lasting
 from twistedkv.errors import KVError, PermissionDeniedError

@@ -22,9 +22,9 @@ from twisted.internet.task import deferLater
 from yaml import MappingNode, Node, ScalarNode, SequenceNode
 
 from twistedkv.cli.services.following import say
-from twistedkv.client.concurrency.checks import Check, in_thread
-from twistedkv.client.concurrency.registration import Offer
-from twistedkv.client.kv.instances import Instance
+from twistedkv.client.discovery.checks import Check, in_thread
+from twistedkv.client.discovery.instances import Instance
+from twistedkv.client.discovery.registration import Offer
 from twistedkv.gocompat.durations import parse_duration_s
 from twistedkv.scheduling.reactor import Reactor
 from twistedkv.scheduling.repeatederror import RepeatedError

@@ -19,8 +19,8 @@ from twistedkv.cli.services.consul.resource import DEFAULT_DATACENTER, ConsulAPI
 from twistedkv.cli.services.serving.blocking import MAX_WAIT_S, BlockingQueries
 from twistedkv.cli.services.serving.replies import IDLE_S, reply
 from twistedkv.client.discovery.catalog import Catalog
-from twistedkv.client.kv.instances import Instance
-from twistedkv.client.kv.statuses import State, Status, time_text
+from twistedkv.client.discovery.instances import Instance
+from twistedkv.client.discovery.statuses import State, Status, time_text
 from twistedkv.gocompat.durations import parse_duration_s
 
 MAX_ENCODED_LISTS: Final = 16

@@ -25,10 +25,10 @@ from twistedkv.client.blocking.wrappers import (
     BlockingRegistration,
 )
 from twistedkv.client.client import Client, Pairs
-from twistedkv.client.concurrency.registration import Checks
+from twistedkv.client.discovery.instances import Instance
+from twistedkv.client.discovery.registration import Checks
 from twistedkv.client.kv.changes import Change
 from twistedkv.client.kv.expiring import checked_ttl
-from twistedkv.client.kv.instances import Instance
 from twistedkv.client.kv.txn import GrantedLease, Outcome
 from twistedkv.client.kv.values import on_json, replace_value, to_json
 from twistedkv.client.opening import channel_opener, describe

@@ -24,7 +24,7 @@ from twistedkv.client.concurrency.leading import RESTART_S, Leading, log_restart
 from twistedkv.client.concurrency.lease import Lease
 from twistedkv.client.concurrency.lock import Lock
 from twistedkv.client.concurrency.mirror import Mirror, log_failed_callback
-from twistedkv.client.concurrency.registration import Registration
+from twistedkv.client.discovery.registration import Registration
 from twistedkv.client.kv.changes import Change, Changes
 from twistedkv.client.transport.retry import is_outage
 from twistedkv.errors import KVError

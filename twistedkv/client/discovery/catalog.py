@@ -16,10 +16,10 @@ from twistedkv.client.awaitable import returns_deferred
 from twistedkv.client.concurrency.task import PersistentTask
 from twistedkv.client.discovery.contact import GRACE_S, Answer, Contact, Probe
 from twistedkv.client.discovery.entries import Entries
+from twistedkv.client.discovery.instances import SERVICES, Instance, is_service_name
 from twistedkv.client.discovery.merged import MergedWatch
-from twistedkv.client.kv.instances import SERVICES, Instance, is_service_name
+from twistedkv.client.discovery.statuses import STATUSES, Status, passing
 from twistedkv.client.kv.rangereader import RangeReader
-from twistedkv.client.kv.statuses import STATUSES, Status, passing
 from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import CompactedError, KVError, PermissionDeniedError
 from twistedkv.pb.keys import prefix_range

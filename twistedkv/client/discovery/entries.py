@@ -7,8 +7,8 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from twistedkv.client.discovery.contact import Contact, Outage
-from twistedkv.client.kv.instances import Instance, log_malformed
-from twistedkv.client.kv.statuses import Entry, Maintenance, Report, Status, parse_entry, statuses_of
+from twistedkv.client.discovery.instances import Instance, log_malformed
+from twistedkv.client.discovery.statuses import Entry, Maintenance, Report, Status, parse_entry, statuses_of
 from twistedkv.pb.kv_pb2 import KeyValue
 
 

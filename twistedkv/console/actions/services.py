@@ -8,9 +8,8 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, Final
 
-from twistedkv.client.kv.instances import SERVICES, Instance, counted_keys, is_service_name
-from twistedkv.client.kv.rangereader import RangeReader
-from twistedkv.client.kv.statuses import (
+from twistedkv.client.discovery.instances import SERVICES, Instance, counted_keys, is_service_name
+from twistedkv.client.discovery.statuses import (
     MAX_REASON_LENGTH,
     STATUSES,
     Status,
@@ -22,6 +21,7 @@ from twistedkv.client.kv.statuses import (
     report_key,
     statuses_of,
 )
+from twistedkv.client.kv.rangereader import RangeReader
 from twistedkv.client.kv.times import known_times
 from twistedkv.client.transport.channel import Channel
 from twistedkv.console.actions.latest import Answer, glance_for, last_of

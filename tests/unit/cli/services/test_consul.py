@@ -16,8 +16,8 @@ from twistedkv.cli.services.consul.answers import Answers, Kind, Selection, Topi
 from twistedkv.cli.services.web import CatalogSite
 from twistedkv.client.discovery import catalog as catalog_module
 from twistedkv.client.discovery.catalog import Catalog
-from twistedkv.client.kv.instances import Instance
-from twistedkv.client.kv.statuses import CheckResult, Report, report_key
+from twistedkv.client.discovery.instances import Instance
+from twistedkv.client.discovery.statuses import CheckResult, Report, report_key
 from twistedkv.pb.methods import TXN
 from twistedkv.pb.rpc_pb2 import TxnRequest
 

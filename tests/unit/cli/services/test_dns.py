@@ -21,7 +21,7 @@ from twistedkv.cli.services.dns import hosts, zone
 from twistedkv.cli.services.dns.responder import Responder, TCPResponder
 from twistedkv.cli.services.dns.wire import Address
 from twistedkv.client.discovery.catalog import Catalog
-from twistedkv.client.kv.instances import Instance
+from twistedkv.client.discovery.instances import Instance
 
 WEB = "web.service.internal"
 DB = "db.service.internal"

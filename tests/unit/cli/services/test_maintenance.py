@@ -8,7 +8,7 @@ from tests.support.memorycommands import MemoryCommandCase
 from twistedkv.cli.failures import CommandError
 from twistedkv.cli.services import listing
 from twistedkv.client import Client, Instance
-from twistedkv.client.kv.statuses import CheckResult, Report, report_key
+from twistedkv.client.discovery.statuses import CheckResult, Report, report_key
 from twistedkv.errors import PermissionDeniedError
 
 WELL, OTHER = Instance("web", "10.0.0.5:80", ["v2"], weight=3), Instance("web", "10.0.0.5:81")

@@ -16,10 +16,10 @@ from twistedkv.cli.failures import CommandError
 from twistedkv.cli.services import following, rerender
 from twistedkv.cli.services.output import Output
 from twistedkv.cli.services.templates import Template
-from twistedkv.client.concurrency.checks import in_thread
+from twistedkv.client.discovery.checks import in_thread
 from twistedkv.client.discovery.contact import GRACE_S
-from twistedkv.client.kv.instances import SERVICES
-from twistedkv.client.kv.statuses import maintenance_key
+from twistedkv.client.discovery.instances import SERVICES
+from twistedkv.client.discovery.statuses import maintenance_key
 from twistedkv.errors import PermissionDeniedError
 from twistedkv.pb.auth_pb2 import Permission
 from twistedkv.pb.methods import RANGE

@@ -15,8 +15,8 @@ from twistedkv.cli.services import web
 from twistedkv.cli.services.serving import replies
 from twistedkv.cli.services.web import CatalogSite
 from twistedkv.client.discovery.catalog import Catalog
-from twistedkv.client.kv.instances import Instance
-from twistedkv.client.kv.statuses import maintenance_key
+from twistedkv.client.discovery.instances import Instance
+from twistedkv.client.discovery.statuses import maintenance_key
 
 DB = Instance("db", "10.0.1.1:5432")
 LABEL = "__meta_twistedkv_"

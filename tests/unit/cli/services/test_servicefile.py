@@ -16,7 +16,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from twistedkv.cli.services import servicefile
 from twistedkv.cli.services.servicefile import ServiceFile, ServiceFileError
 from twistedkv.client import Check, Instance
-from twistedkv.client.concurrency.registration import Offer
+from twistedkv.client.discovery.registration import Offer
 
 FULL = """\
 services:

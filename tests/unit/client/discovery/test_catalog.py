@@ -11,9 +11,9 @@ from tests.support.services import ServingMember, methods_for_keys
 from twistedkv.client.discovery import catalog, entries
 from twistedkv.client.discovery.catalog import PERMISSION_CHECK_S, Catalog
 from twistedkv.client.discovery.contact import GRACE_S, Probe
+from twistedkv.client.discovery.instances import SERVICES
 from twistedkv.client.discovery.merged import MAX_HOLD_S, MergedWatch
-from twistedkv.client.kv.instances import SERVICES
-from twistedkv.client.kv.statuses import STATUSES, State
+from twistedkv.client.discovery.statuses import STATUSES, State
 from twistedkv.client.kv.watcher import Watcher
 from twistedkv.errors import NoLeaderError, PermissionDeniedError
 from twistedkv.pb.auth_pb2 import Permission

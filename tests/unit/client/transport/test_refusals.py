@@ -7,7 +7,7 @@ from typing import Any
 
 from tests.support.memorycluster import MemoryClusterCase
 from twistedkv.client import Client, Instance
-from twistedkv.client.kv.statuses import STATUSES, maintenance_key
+from twistedkv.client.discovery.statuses import STATUSES, maintenance_key
 from twistedkv.client.transport import refusals
 from twistedkv.errors import PermissionDeniedError
 from twistedkv.pb.methods import LEASE_LEASES

@@ -17,7 +17,7 @@ import orjson
 
 from twistedkv.cli.services.consul.records import Part, Record, is_shown, node_in_state
 from twistedkv.client.discovery.catalog import Catalog
-from twistedkv.client.kv.statuses import Status
+from twistedkv.client.discovery.statuses import Status
 
 MAX_SELECTIONS: Final = 16  # of one list
 

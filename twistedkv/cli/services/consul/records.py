@@ -12,7 +12,7 @@ from uuid import NAMESPACE_DNS, uuid5
 import orjson
 
 from twistedkv import __version__
-from twistedkv.client.kv.statuses import CheckResult, State, Status
+from twistedkv.client.discovery.statuses import CheckResult, State, Status
 
 _API_VERSION: Final = "1.7.3"  # the release of Consul that the tests compare with
 _OWN_CHECK: Final = "Registration"

@@ -24,8 +24,8 @@ from twistedkv.cli.services.dns import wire
 from twistedkv.cli.services.dns.hosts import Hosts
 from twistedkv.cli.services.dns.wire import Address, Answer, Target
 from twistedkv.client.discovery.catalog import Catalog
-from twistedkv.client.kv.instances import Instance
-from twistedkv.client.kv.statuses import Status, passing
+from twistedkv.client.discovery.instances import Instance
+from twistedkv.client.discovery.statuses import Status, passing
 
 MAX_NESTED_NAMES: Final = 16  # in the domain, that one answer follows
 MAX_INDEXED_SERVICES: Final = 1000

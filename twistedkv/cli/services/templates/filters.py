@@ -18,7 +18,7 @@ from jinja2 import Undefined
 from twistedkv.cli.failures import CommandError
 from twistedkv.cli.services.following import text_of
 from twistedkv.cli.services.web import described
-from twistedkv.client.kv.instances import Instance
+from twistedkv.client.discovery.instances import Instance
 
 
 class _Binary:

@@ -12,7 +12,7 @@ from twistedkv.cli.kv.prefixes import slash_advice
 from twistedkv.cli.services.following import say, text_of
 from twistedkv.cli.services.templates.filters import value_of
 from twistedkv.cli.terminal import printable
-from twistedkv.client.kv.instances import Instance, is_service_name
+from twistedkv.client.discovery.instances import Instance, is_service_name
 from twistedkv.keyspace.prefixes import Neighbours
 
 Read = Callable[[bytes, bool], dict[bytes, bytes]]  # see Reading.read; blocks

@@ -20,7 +20,7 @@ from twistedkv.cli.services.templates.filters import FILTERS, encoded, written
 from twistedkv.cli.services.templates.functions import Functions
 from twistedkv.cli.services.templates.lines import END_LINE, end_line, with_whole_lines
 from twistedkv.cli.terminal import printable
-from twistedkv.client.kv.instances import Instance
+from twistedkv.client.discovery.instances import Instance
 from twistedkv.errors import KVError
 from twistedkv.scheduling.reactor import Reactor
 

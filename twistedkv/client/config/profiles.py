@@ -1,0 +1,105 @@
+"""The connections that ``tkv login`` has saved."""
+
+from __future__ import annotations
+
+import json
+import os
+import shlex
+import stat
+from collections.abc import Iterable
+from dataclasses import dataclass, field, fields
+from hashlib import sha256
+from pathlib import Path
+from typing import Final
+
+from twistedkv.client.config.choices import SetupError
+
+LOCAL: Final = "local"  # not saved: the member on this machine
+
+
+@dataclass(frozen=True, slots=True)
+class Profile:
+    """A saved connection. Fields that have their default are not set."""
+
+    endpoints: tuple[str, ...] = ()
+    cacert: str = ""
+    cert: str = ""
+    key: str = ""
+    user: str = ""
+    password: str = ""
+    password_command: str = ""  # a shell command that prints the password, which is then not saved
+    insecure_skip_tls_verify: bool = False
+    auto_sync: bool = True
+
+
+@dataclass(slots=True)
+class Profiles:
+    """The saved profiles by name, and the selected one."""
+
+    saved: dict[str, Profile] = field(default_factory=dict)
+    current: str = LOCAL
+
+    def get(self, name: str) -> Profile:
+        """The profile of this name; an empty one for :data:`LOCAL`."""
+        if name == LOCAL:
+            return Profile()
+        if name not in self.saved:
+            known = ", ".join([LOCAL, *self.saved])
+            raise SetupError(
+                f"there is no profile {name!r}, only {known}; create it with `tkv login URL --profile={name}`",
+            )
+        return self.saved[name]
+
+
+def ask_password_command(command: str) -> str | None:
+    """The password that a profile's shell command prints; None without a command.
+
+    The command may ask the user, as a password manager does. So it keeps the terminal, and has no time limit.
+    """
+    if not command:
+        return None
+    import subprocess  # slow to import, and seldom needed
+
+    done = subprocess.run(command, shell=True, stdout=subprocess.PIPE, check=False)
+    if done.returncode:
+        raise SetupError(f"the password command failed: {command}", "command")
+    return done.stdout.decode().rstrip("\r\n")
+
+
+def profiles_file() -> Path:
+    home = os.environ.get("XDG_CONFIG_HOME") or Path.home() / ".config"
+    return Path(home) / "twistedkv" / "profiles.json"
+
+
+def members_file(endpoints: Iterable[str], cacert: str) -> Path | None:
+    """The file in which auto-sync keeps the members of the cluster at these endpoints."""
+    name = sha256(os.fsencode(" ".join([*endpoints, cacert and os.path.abspath(cacert)]))).hexdigest()[:16]
+    try:
+        return profiles_file().parent / "members" / f"{name}.json"
+    except RuntimeError:  # the account has no home directory
+        return None
+
+
+def load_profiles() -> Profiles:
+    """Read the saved profiles, if there are any."""
+    path = profiles_file()
+    try:
+        with open(path, "rb") as file:
+            mode = stat.S_IMODE(os.fstat(file.fileno()).st_mode)
+            if mode & 0o077:
+                raise SetupError(
+                    f"other users can read the passwords in {path}; run `chmod 600 {shlex.quote(str(path))}`", "file"
+                )
+            read = json.load(file)
+        known = {each.name for each in fields(Profile)}  # ignore fields of later versions
+        saved = {}
+        for name, values in read["profiles"].items():
+            chosen = {key: value for key, value in values.items() if key in known}
+            saved[name] = Profile(**chosen | {"endpoints": tuple(values.get("endpoints", ()))})
+        return Profiles(saved, str(read["current"]))
+    except FileNotFoundError:
+        return Profiles()
+    except OSError as error:
+        raise SetupError(f"cannot read {path}: {error.strerror}", "file") from None
+    except (ValueError, LookupError, TypeError, AttributeError) as error:
+        raise SetupError(f"{path} is damaged; repair or delete it: {error}", "file") from None

@@ -1,0 +1,165 @@
+"""Determines the servers and credentials: from options and variables, a saved profile, or a member on this machine."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Sequence
+from dataclasses import asdict, dataclass, field
+from typing import Final, Self
+
+from twistedkv.client.config.certificates import certificates_for
+from twistedkv.client.config.choices import PREFIXES, Choices, SetupError
+from twistedkv.client.config.profiles import LOCAL, Profile, ask_password_command, load_profiles, members_file
+from twistedkv.client.methods import API_VERSION
+from twistedkv.client.transport.autosync import KnownMembers
+from twistedkv.client.transport.endpoints import LOOPBACK_HOSTS, Endpoint
+from twistedkv.protocols.grpc.client import Metadata
+from twistedkv.protocols.tls.contexts import TLSConfig
+
+DEFAULT_ENDPOINT: Final = "127.0.0.1:2379"
+# Options that replace the current profile as a whole
+_SERVER_OPTIONS: Final = frozenset({"cacert", "cert", "key", "endpoints", "discovery_srv"})
+
+
+@dataclass(frozen=True, slots=True)
+class Target:
+    """The servers and credentials of a connection."""
+
+    endpoints: tuple[Endpoint, ...]
+    tls: TLSConfig
+    verify: bool  # check the servers' certificates
+    user: str
+    password: str
+    token: str  # given by the user instead of a password
+    members: KnownMembers | None = field(default=None, compare=False)  # for auto-sync
+
+    @property
+    def known_endpoints(self) -> Sequence[Endpoint]:
+        """The ``endpoints``, and those that auto-sync has found earlier, in the order of preference."""
+        return self.endpoints if self.members is None else self.members.endpoints(self.endpoints)
+
+    @property
+    def metadata(self) -> Metadata:
+        """Sent with every call, unless the user has a password."""
+        return (API_VERSION, ("token", self.token)) if self.token else (API_VERSION,)
+
+    @classmethod
+    def find(cls, chosen: Choices, ask_password: Callable[[], str]) -> Self:
+        """The target that the choices specify, or else the profile, or else the member on this machine."""
+        if "endpoints" in chosen.given and not (chosen.endpoints or chosen.discovery_srv):
+            # A variable in the user's script is not set. Do not fall back to the member on this machine.
+            raise SetupError("--endpoints is empty: no available endpoints", "endpoints")
+        fill_in(chosen)
+        secure = bool(chosen.cert or chosen.key or chosen.cacert or not chosen.insecure_transport)
+        try:
+            endpoints = [Endpoint.parse(text, secure) for text in chosen.endpoints or (DEFAULT_ENDPOINT,)]
+        except ValueError as error:
+            raise SetupError(str(error)) from None
+        user, colon, password = chosen.user.partition(":")
+        if chosen.password is not None:
+            password = chosen.password
+        elif user and not colon:
+            password = chosen.password = ask_password()
+        if any(each.secure for each in endpoints):
+            _check_certificate_options(chosen)
+        tls = TLSConfig(chosen.cert, chosen.key, chosen.cacert)
+        verify = not chosen.insecure_skip_tls_verify
+        return cls(tuple(endpoints), tls, verify, user, password, chosen.auth_jwt_token, _known_members(chosen))
+
+
+def _known_members(chosen: Choices) -> KnownMembers | None:
+    """None without auto-sync. Those of the member on this machine are not saved: another cluster may get its port."""
+    is_given = "endpoints" in chosen.given
+    if chosen.auto_sync is False or (chosen.auto_sync is None and is_given):
+        return None
+    is_saved = chosen.endpoints and (is_given or profile_name(chosen))
+    return KnownMembers(members_file(chosen.endpoints, chosen.cacert) if is_saved else None)
+
+
+def _check_certificate_options(chosen: Choices) -> None:
+    """Reject certificate options that cannot work for any server."""
+    if bool(chosen.cert) != bool(chosen.key):
+        text = f"KeyFile and CertFile must both be present[key: {chosen.key}, cert: {chosen.cert}]"
+        raise SetupError(text)
+    for name in filter(None, (chosen.cacert, chosen.cert, chosen.key)):
+        try:
+            os.close(os.open(name, os.O_RDONLY))
+        except OSError as error:
+            raise SetupError(f"open {name}: {str(error.strerror).lower()}") from None
+
+
+def profile_name(settings: Choices) -> str:
+    """The name of the profile that :func:`fill_in` uses; empty if there is none but the one for this machine."""
+    name = settings.profile or (load_profiles().current if settings.given.isdisjoint(_SERVER_OPTIONS) else "")
+    return "" if name == LOCAL else name
+
+
+def fill_in(settings: Choices) -> None:
+    """Complete the connection settings that the user has left open.
+
+    Options override the profile that --profile names, or else the one selected by ``login`` or ``profile use``. The
+    selected profile is ignored if options specify a server or certificates. For a member on this machine, use its
+    certificates.
+    """
+    if settings.is_complete:
+        return
+    settings.is_complete = True
+    if settings.profile:
+        _apply(load_profiles().get(settings.profile), settings)
+    elif settings.given.isdisjoint(_SERVER_OPTIONS):
+        profiles = load_profiles()
+        _apply(profiles.get(profiles.current), settings)
+    if lacks_certificates(settings):
+        use_own_certificates(settings)
+
+
+def overriding_variables() -> list[str]:
+    """The environment variables that are set and specify a server or certificates."""
+    names = (prefix + option.upper() for option in sorted(_SERVER_OPTIONS) for prefix in PREFIXES)
+    return [name for name in names if os.environ.get(name)]
+
+
+def lacks_certificates(settings: Choices) -> bool:
+    """Whether the certificates of a member on this machine may be used."""
+    return not (settings.cacert or settings.cert or settings.key or settings.discovery_srv)
+
+
+def _apply(profile: Profile, settings: Choices) -> None:
+    given = settings.given
+    for name, value in asdict(profile).items():
+        if value and name not in given and name not in ("password", "password_command", "auto_sync"):
+            setattr(settings, name, value)
+    if settings.auto_sync is None and not profile.auto_sync:
+        settings.auto_sync = False
+    if "user" not in given and "password" not in given and profile.user:
+        settings.password = profile.password or ask_password_command(profile.password_command)
+
+
+def use_own_certificates(settings: Choices) -> None:
+    """Use the certificates of a member on this machine, if all endpoints are local and none is an ``http://`` URL."""
+    texts = settings.endpoints or (DEFAULT_ENDPOINT,)
+    try:
+        endpoints = [Endpoint.parse(text, secure=True) for text in texts]
+    except ValueError:
+        return  # reported when the endpoint is used
+    if all(each.host in LOOPBACK_HOSTS and each.secure for each in endpoints):
+        found = next(filter(None, (certificates_for(each.port) for each in endpoints)), None)  # some may be down
+        if found is not None:
+            settings.endpoints = texts
+            settings.cacert, settings.cert, settings.key = found
+
+
+def own_certificates_now(
+    settings: Choices, endpoints: Sequence[Endpoint]
+) -> tuple[Sequence[Endpoint], TLSConfig] | None:
+    """The certificates of a member on this machine that was still starting when the command began, if any.
+
+    Args:
+        endpoints: returned with TLS, unless they have another scheme.
+    """
+    if lacks_certificates(settings):
+        use_own_certificates(settings)
+    if lacks_certificates(settings):
+        return None
+    secured = [Endpoint.parse(each.text, secure=True) for each in endpoints]
+    return secured, TLSConfig(settings.cert, settings.key, settings.cacert)

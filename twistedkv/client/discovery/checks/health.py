@@ -1,0 +1,133 @@
+"""The verdict of a check over time."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from dataclasses import replace
+from datetime import UTC, datetime
+from typing import Final
+
+from twisted.internet.defer import CancelledError, Deferred
+from twisted.logger import Logger
+
+from twistedkv.client.discovery.checks.check import Check
+from twistedkv.client.discovery.checks.outcomes import CannotCheckError
+from twistedkv.client.discovery.checks.runners import Shared
+from twistedkv.client.discovery.statuses import CheckResult
+from twistedkv.scheduling.reactor import Reactor
+
+_LOGGED_LENGTH: Final = 200  # of an output
+_PLACE_IN_PYTHON: Final = re.compile(r" \(_ssl\.c:\d+\)")
+
+_log = Logger()
+
+
+class Health:
+    """Runs a check again and again.
+
+    Args:
+        what: is checked, for the log.
+        in_task: an ``async`` function of the program is written for asyncio.
+
+    Attributes:
+        result: what :meth:`follow` has found. It is failing until the check has passed. It stays as it is during
+            failures that do not count yet, and while this process cannot run the check.
+    """
+
+    def __init__(self, check: Check, reactor: Reactor, what: str, in_task: bool) -> None:
+        self._check = check
+        self._what = what
+        self._shared = Shared.of(reactor)
+        self._runner = self._shared.runner(check, in_task)
+        self._failures = 0  # in a row
+        self._has_logged_failure = False
+        self._has_logged_obstacle = False
+        self.result = CheckResult(check.name or check.kind, False, "it has not passed yet", datetime.now(UTC))
+        self.has_result = False
+
+    async def follow(self, changed: Callable[[], None]) -> None:
+        """Keep ``result`` current until this is cancelled.
+
+        Args:
+            changed: called when the verdict has changed, or the output of a failing check.
+        """
+        # `changed` may cancel this, which Twisted ignores for the coroutine that is running. So another one calls it.
+        ended: Deferred[None] = Deferred()
+
+        async def repeat() -> None:
+            while not ended.called:
+                before = self.result
+                await self._run_once()
+                if self.result != before and not (before.is_passing and self.result.is_passing):
+                    changed()
+                if not ended.called:
+                    await self._pause()
+
+        repeating = Deferred.fromCoroutine(repeat())
+        repeating.addErrback(lambda failure: None if ended.called else ended.errback(failure))
+        try:
+            await ended
+        finally:
+            repeating.cancel()
+
+    async def _pause(self) -> None:
+        await self._shared.batches.sleep(self._check.interval_s / (2 if self._failures else 1))
+
+    async def _run_once(self) -> None:
+        try:
+            output = await self._runner.run()
+        except CancelledError:
+            raise
+        except CannotCheckError as error:
+            self._could_not_run(str(error))
+        except Exception as error:  # not only OSError: nothing that a target sends may end the checks
+            self._failed(_described(error))
+        else:
+            self._passed(output)
+
+    def _passed(self, output: str) -> None:
+        self._failures = 0
+        self._has_logged_obstacle = False
+        self._set(True, output)
+        if self._has_logged_failure:
+            self._has_logged_failure = False
+            _log.info("the check {name} of {what} passes", name=self.result.name, what=self._what)
+
+    def _failed(self, output: str) -> None:
+        self._failures += 1
+        counts = self._failures >= self._check.failures
+        if counts or not self.result.is_passing:
+            self._set(False, output)
+        if counts and not self._has_logged_failure:
+            self._has_logged_failure = True
+            _log.warn(
+                "the check {name} of {what} fails, so it is not registered: {output}",
+                name=self.result.name,
+                what=self._what,
+                output=" ".join(output.split())[:_LOGGED_LENGTH],
+            )
+
+    def _could_not_run(self, reason: str) -> None:
+        if not self.result.is_passing:
+            self._set(False, f"the check cannot be run: {reason}")
+        if not self._has_logged_obstacle:
+            self._has_logged_obstacle = True
+            _log.warn(
+                "the check {name} of {what} cannot be run, so its verdict stays: {reason}; raise the limits (ulimit)",
+                name=self.result.name,
+                what=self._what,
+                reason=reason,
+            )
+
+    def _set(self, is_passing: bool, output: str) -> None:
+        self.has_result = True
+        if is_passing != self.result.is_passing:
+            self.result = CheckResult(self.result.name, is_passing, output, datetime.now(UTC))
+        elif output != self.result.output:
+            self.result = replace(self.result, output=output)
+
+
+def _described(error: Exception) -> str:
+    text = getattr(error, "strerror", None) or str(error) or type(error).__name__
+    return _PLACE_IN_PYTHON.sub("", text)

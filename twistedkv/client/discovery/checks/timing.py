@@ -1,0 +1,168 @@
+"""When checks start, and when their time is over."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from math import inf
+from typing import Final, TypeVar
+
+from twisted.internet.defer import Deferred
+from twisted.internet.interfaces import IDelayedCall, IReactorTime
+from twisted.python.failure import Failure
+
+from twistedkv.client.discovery.checks.outcomes import NoAnswerError
+
+T = TypeVar("T")
+
+LONGEST_S: Final = 86400.0 * 20  # stands for infinity, which timers and poll() do not take
+
+_BATCHES_PER_DELAY: Final = 10
+_PARTS: Final = 4  # of a time limit
+_MAX_REPEATED_PARTS: Final = 8  # or a process that is always busy would never notice a target that hangs
+_LATE_S: Final = 0.05
+
+
+class Deadline:
+    """Calls ``expire`` after ``timeout_s`` in which this process was able to take an answer.
+
+    The time is counted in parts. A part whose timer is late is repeated, because this process was suspended or busy:
+    the answer may be waiting to be read, or the request to be sent.
+    """
+
+    def __init__(self, clock: IReactorTime, timeout_s: float, expire: Callable[[], None]) -> None:
+        self._clock = clock
+        self._part_s = min(timeout_s, LONGEST_S) / _PARTS
+        self._expire = expire
+        self._parts_left = _PARTS
+        self._repeats_left = _MAX_REPEATED_PARTS
+        self._timer = clock.callLater(self._part_s, self._count)
+
+    def cancel(self) -> None:
+        """Does nothing if it has expired."""
+        if self._timer.active():
+            self._timer.cancel()
+
+    def _count(self) -> None:
+        is_late = self._clock.seconds() - self._timer.getTime() > _LATE_S
+        if is_late and self._repeats_left:
+            self._repeats_left -= 1
+        else:
+            self._parts_left -= 1
+        if self._parts_left:
+            self._timer = self._clock.callLater(self._part_s, self._count)
+        else:
+            self._expire()
+
+
+async def within(clock: IReactorTime, timeout_s: float, work: Deferred[T]) -> T:
+    """The result of ``work``, or :class:`NoAnswerError`. Unlike ``addTimeout``, this ends even if ``work`` goes on."""
+
+    def pass_on(result: T | Failure) -> None:
+        if not outcome.called:
+            outcome.callback(result)
+
+    outcome: Deferred[T] = Deferred(lambda _: None)
+    deadline = Deadline(clock, timeout_s, lambda: outcome.errback(NoAnswerError(timeout_s)))
+    work.addBoth(pass_on)
+    try:
+        return await outcome
+    finally:
+        deadline.cancel()
+        work.cancel()
+
+
+@dataclass(slots=True)
+class _Batch:
+    timer: IDelayedCall
+    sleepers: dict[Deferred[None], None] = field(default_factory=dict)  # in order
+
+
+class Batches:
+    """Lets checks that are due at about the same time share a timer. Waking the process costs more than a check."""
+
+    def __init__(self, clock: IReactorTime) -> None:
+        self._clock = clock
+        self._batches: dict[float, _Batch] = {}  # by their time
+
+    def sleep(self, delay_s: float) -> Deferred[None]:
+        """Fires after ``delay_s``, give or take 5 %."""
+        delay_s, now_s = min(delay_s, LONGEST_S), self._clock.seconds()
+        grid_s = delay_s / _BATCHES_PER_DELAY
+        due_s = round((now_s + delay_s) / grid_s) * grid_s
+        if due_s not in self._batches:
+            self._batches[due_s] = _Batch(self._clock.callLater(max(0.0, due_s - now_s), self._wake, due_s))
+        batch = self._batches[due_s]
+
+        def leave(_: object) -> None:
+            del batch.sleepers[sleeper]
+            if not batch.sleepers and batch.timer.active():
+                batch.timer.cancel()
+                del self._batches[due_s]
+
+        sleeper: Deferred[None] = Deferred(leave)
+        batch.sleepers[sleeper] = None
+        return sleeper
+
+    def _wake(self, due_s: float) -> None:
+        for sleeper in list(self._batches.pop(due_s).sleepers):
+            if not sleeper.called:  # an earlier one may have cancelled it
+                sleeper.callback(None)
+
+
+class Gate:
+    """Lets a number of checks run at a time, in the order of their arrival.
+
+    Args:
+        hold_s: after this time a check gives up its place even if it still runs, so that it cannot hold up the others.
+    """
+
+    def __init__(self, clock: IReactorTime, places: int, hold_s: float = inf) -> None:
+        self._clock = clock
+        self._places = places
+        self._hold_s = hold_s
+        self._inside: dict[object, float] = {}  # until when each has its place, the earliest first
+        self._waiting: dict[object, Deferred[None]] = {}
+        self._timer: IDelayedCall | None = None  # only while some are waiting
+
+    async def enter(self, who: object) -> None:
+        """Wait for a place."""
+        self._inside.pop(who, None)
+        if not self._waiting and self._has_room():
+            self._inside[who] = self._clock.seconds() + self._hold_s
+            return
+        turn = self._waiting[who] = Deferred(lambda _: self.leave(who))
+        self._set_timer()
+        await turn
+
+    def leave(self, who: object) -> None:
+        """Give up the place, if ``who`` has one."""
+        self._inside.pop(who, None)
+        self._waiting.pop(who, None)
+        self._set_timer()
+
+    def _has_room(self) -> bool:
+        if len(self._inside) >= self._places:
+            now_s = self._clock.seconds()
+            self._inside = {who: until_s for who, until_s in self._inside.items() if until_s > now_s}
+        return len(self._inside) < self._places
+
+    def _set_timer(self) -> None:
+        """The next ones start from a timer, because checks that end at once would otherwise nest without limit."""
+        due_s = inf
+        if self._waiting:
+            due_s = 0.0 if len(self._inside) < self._places else next(iter(self._inside.values()))
+        now_s = self._clock.seconds()
+        if self._timer is not None and self._timer.active():
+            if self._waiting and self._timer.getTime() <= max(now_s, due_s):
+                return
+            self._timer.cancel()
+        if due_s < inf:
+            self._timer = self._clock.callLater(max(0.0, due_s - now_s), self._admit)
+
+    def _admit(self) -> None:
+        while self._waiting and self._has_room():
+            who = next(iter(self._waiting))
+            self._inside[who] = self._clock.seconds() + self._hold_s
+            self._waiting.pop(who).callback(None)
+        self._set_timer()

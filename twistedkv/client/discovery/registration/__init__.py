@@ -1,0 +1,10 @@
+"""Keys that exist as long as their program: any key, one instance of a service, or all instances of a machine.
+
+``verdict`` runs the checks of a key, ``claim`` decides what to write for it, ``writer`` writes that with one lease,
+``access`` finds out what the user may write, ``watches`` notices what others change, and ``registrar`` joins them.
+"""
+
+from twistedkv.client.discovery.registration.claim import Offer
+from twistedkv.client.discovery.registration.registrar import Checks, Registration, Registrations
+
+__all__ = ["Checks", "Offer", "Registration", "Registrations"]

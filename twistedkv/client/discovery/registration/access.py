@@ -1,0 +1,143 @@
+"""Which keys of each service the user may read and write."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from enum import Enum, auto
+from typing import Final
+
+from twisted.internet.defer import Deferred
+from twisted.logger import Logger
+
+from twistedkv.client.discovery.registration.claim import Offer
+from twistedkv.client.transport.channel import Channel
+from twistedkv.errors import PermissionDeniedError
+from twistedkv.pb.methods import TXN
+from twistedkv.pb.rpc_pb2 import DeleteRangeRequest, RequestOp, TxnRequest
+from twistedkv.scheduling.deferreds import all_of
+
+_MAX_ASKED: Final = 16  # services at a time
+_MAX_NAMED: Final = 3  # prefixes in one line of the log
+
+_log = Logger()
+
+
+class Access(Enum):
+    """What may be written for a service."""
+
+    ALL = auto()
+    NO_STATUS = auto()  # only services/NAME/
+    NONE = auto()
+
+
+_ASK_AGAIN_S: Final = {Access.NO_STATUS: 60.0, Access.NONE: 2.0}
+
+
+@dataclass(frozen=True, slots=True)
+class Span:
+    """A range of keys. ``end`` is exclusive, and empty for a single key."""
+
+    start: bytes
+    end: bytes
+
+    @classmethod
+    def around(cls, keys: Collection[bytes]) -> Span:
+        """The smallest range with these keys, which needs the fewest permissions."""
+        return cls(min(keys), max(keys) + b"\0" if len(keys) > 1 else b"")
+
+
+class Permissions:
+    """Takes everything for permitted, until :meth:`examine` finds otherwise."""
+
+    def __init__(self, channel: Channel) -> None:
+        self._channel = channel
+        self._limited: dict[str, Access] = {}
+        self._due_s: dict[str, float] = {}  # when to ask again about each of those
+
+    def of(self, service: str) -> Access:
+        """What is known."""
+        return self._limited.get(service, Access.ALL)
+
+    @property
+    def limits(self) -> dict[str, Access]:
+        """The services for which something is refused."""
+        return self._limited.copy()
+
+    @property
+    def next_due_s(self) -> float | None:
+        """When :meth:`due` will have a service; None if nothing is refused."""
+        return min(self._due_s.values(), default=None)
+
+    def due(self) -> list[str]:
+        """The services whose permissions may have been granted meanwhile."""
+        return [service for service, due_s in self._due_s.items() if due_s <= self._channel.reactor.seconds()]
+
+    def keep_only(self, services: Collection[str]) -> None:
+        """Forget all other services."""
+        for service in self._limited.keys() - services:
+            del self._limited[service], self._due_s[service]
+
+    async def may_register(self, offers: Sequence[Offer]) -> bool:
+        """Whether the user may write the keys of these offers, which are of one service."""
+        return await self._may_write([each.key for each in offers])
+
+    async def examine(self, by_service: Mapping[str, Sequence[Offer]]) -> set[str]:
+        """Ask the cluster about these services, log what is new, and return the services for which it is."""
+        services, found = list(by_service), dict[str, Access]()
+        for start in range(0, len(services), _MAX_ASKED):
+            asked = services[start : start + _MAX_ASKED]
+            answers = await all_of([Deferred.fromCoroutine(self._ask(each, by_service[each])) for each in asked])
+            found.update(zip(asked, answers, strict=True))
+        changed = {service: access for service, access in found.items() if access is not self.of(service)}
+        self._limited = {name: each for name, each in (self._limited | found).items() if each is not Access.ALL}
+        for service, access in found.items():
+            if access is Access.ALL:
+                self._due_s.pop(service, None)
+            else:
+                pause_s = max(_ASK_AGAIN_S[access], len(self._limited))  # at most one refusal a second, on average
+                self._due_s[service] = self._channel.reactor.seconds() + pause_s
+        _log_changes(changed)
+        return set(changed)
+
+    async def _ask(self, service: str, offers: Sequence[Offer]) -> Access:
+        if not await self.may_register(offers):
+            return Access.NONE
+        if service and not await self._may_write([key for each in offers for key in each.status_keys]):
+            return Access.NO_STATUS
+        return Access.ALL
+
+    async def _may_write(self, keys: Collection[bytes]) -> bool:
+        """A transaction without conditions never takes its second branch, but needs the permissions for it."""
+        span = Span.around(keys)
+        never = DeleteRangeRequest(key=span.start, range_end=span.end, prev_kv=True)  # reads and writes
+        try:
+            await self._channel.unary(TXN, TxnRequest(failure=[RequestOp(request_delete_range=never)]))
+        except PermissionDeniedError:
+            return False
+        return True
+
+
+def _log_changes(changed: Mapping[str, Access]) -> None:
+    services = {access: [name for name in changed if name and changed[name] is access] for access in Access}
+    if services[Access.NONE]:
+        _log.warn(
+            "some instances are not registered; grant this user readwrite for {prefixes}",
+            prefixes=_prefixes("services", services[Access.NONE]),
+        )
+    if services[Access.NO_STATUS]:
+        _log.warn(
+            "failing checks are not shown, and `tkv service disable` has no effect; "
+            "grant this user readwrite for {prefixes}",
+            prefixes=_prefixes("service-status", services[Access.NO_STATUS]),
+        )
+    if services[Access.ALL]:
+        _log.info(
+            "this user now has all permissions for {prefixes}", prefixes=_prefixes("services", services[Access.ALL])
+        )
+
+
+def _prefixes(folder: str, services: Iterable[str]) -> str:
+    prefixes = [f"{folder}/{each}/" for each in sorted(services)]
+    more = f" and {len(prefixes) - _MAX_NAMED} more" if len(prefixes) > _MAX_NAMED else ""
+    return f"the prefix{'es' if len(prefixes) > 1 else ''} {', '.join(prefixes[:_MAX_NAMED])}{more}"

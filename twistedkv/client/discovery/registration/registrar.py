@@ -1,0 +1,346 @@
+"""Keeps keys registered through outages, for one key or for many."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Coroutine, Iterable, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from typing import Any, Final
+
+from twisted.internet.defer import CancelledError, Deferred, TimeoutError
+from twisted.internet.interfaces import IDelayedCall
+from twisted.internet.task import deferLater
+from twisted.logger import Logger
+
+from twistedkv.client.awaitable import returns_deferred, runs_in_task
+from twistedkv.client.concurrency.task import PersistentTask
+from twistedkv.client.discovery.checks import Check
+from twistedkv.client.discovery.instances import Instance
+from twistedkv.client.discovery.registration.access import Access, Permissions
+from twistedkv.client.discovery.registration.claim import Claim, Offer, Phase
+from twistedkv.client.discovery.registration.watches import Watches
+from twistedkv.client.discovery.registration.writer import Writer, by_service
+from twistedkv.client.transport.channel import Channel
+from twistedkv.client.transport.endpoints import ConnectError
+from twistedkv.client.transport.retry import is_outage
+from twistedkv.errors import Code, KVError, LeaseNotFoundError, PermissionDeniedError, QuotaExceededError, RPCError
+from twistedkv.pb.keys import as_bytes
+from twistedkv.scheduling.deferreds import DeferredGroup, first_of
+
+_REPAIR_PAUSE_S: Final = 0.05  # limits the writes if another program deletes a key again and again
+_OUTAGE_PAUSE_S: Final = 0.25  # at most; after an outage, readers wait for the keys
+_LAST_ATTEMPT_S: Final = 1.0  # by how much the end is delayed once an outage is known
+
+_OneCheck = Check | str | Callable[[], object]
+Checks = _OneCheck | Iterable[_OneCheck] | None
+
+_log = Logger()
+
+
+class _Registrar(PersistentTask):
+    """Keeps the keys of its offers, with one lease."""
+
+    def __init__(self, channel: Channel, what: str, offers: Sequence[Offer], ttl_s: int) -> None:
+        super().__init__(channel, what)
+        self._offers = offers
+        self._ttl_s = ttl_s
+        self._writer = Writer(channel, ttl_s)
+        self._is_running = False
+        self._in_task = False
+        self._has_failed_to_leave = False
+        self._by_key: dict[bytes, Claim] = {}  # by each key that is watched
+        self._key_watches = Watches(channel, self._key_changed, self._changes_missed)
+        self._status_watches = Watches(channel, self._key_changed, self._changes_missed)
+        self._watched: object = None  # what the watches were chosen for
+        self._is_woken = False
+        self._sleeping = DeferredGroup[None]()
+        self._flushes = DeferredGroup[None]()
+        self._alarm: IDelayedCall | None = None
+
+    async def check_permission(self) -> None:
+        """Raise the error that would end the registration at its start, but change nothing. An outage is no error."""
+        permissions = Permissions(self._channel)
+        try:
+            for offers in by_service(self._offers).values():
+                if await permissions.may_register(offers):
+                    return
+            if self._offers:
+                raise PermissionDeniedError
+        except KVError as error:
+            if self._ends_with(error):
+                raise
+
+    async def _persist(self) -> None:
+        self._in_task = runs_in_task()
+        self._writer = Writer(self._channel, self._ttl_s)
+        self._has_failed_to_leave = False
+        if any(each.checks for each in self._offers):
+            await self.check_permission()
+        self._is_running = True
+        try:
+            for offer in self._offers:
+                self._add(offer)
+            if any(each.checks for each in self._offers):
+                self._succeeded()  # the program may only pass its checks inside the block
+            await super()._persist()
+        except CancelledError:
+            raise
+        except Exception:
+            self._writer.lease.abandon()  # the keys must not outlive their checks
+            raise
+        finally:
+            self._halt()
+
+    async def _attempt(self) -> None:
+        while True:
+            self._is_woken = False
+            try:
+                await self._writer.flush()
+            except KVError as error:
+                if is_outage(error):
+                    self._pause_s = min(self._pause_s, _OUTAGE_PAUSE_S / 2)  # which is then doubled
+                raise
+            finally:
+                self._follow_keys()
+            self._succeeded()
+            self._flushes.fire(None)
+            await self._until_due()
+
+    async def _until_due(self) -> None:
+        reactor, due_s = self._channel.reactor, self._writer.permissions.next_due_s
+        if self._is_woken:
+            return
+        events = [self._sleeping.add(), self._writer.when_lease_is_lost()]
+        if due_s is not None:
+            events.append(deferLater(reactor, max(0.0, due_s - reactor.seconds())))
+        await first_of(*events)
+        await deferLater(reactor, 0)  # not from within the lease or the timer, which may be about to do more
+
+    async def _clean_up(self) -> None:
+        async def leave_and_revoke() -> None:
+            try:
+                if not self._was_refused_at_start:  # the attempt would need another lease, and be refused, too
+                    await self._withdraw()
+            except KVError as error:
+                if is_outage(error):
+                    raise
+            await self._writer.revoke()
+
+        self._halt()
+        try:
+            await self._within(
+                _LAST_ATTEMPT_S if self._has_failed_to_leave else self._channel.timeout_s, leave_and_revoke
+            )
+        finally:
+            self._writer.lease.abandon()
+
+    @property
+    def _was_refused_at_start(self) -> bool:
+        return self._failure is not None and isinstance(self._failure.value, QuotaExceededError)
+
+    def _halt(self) -> None:
+        """End all that runs in the background, except the renewal of the lease."""
+        self._is_running = False
+        for claim in self._writer.claims.values():
+            claim.verdict.stop()
+        self._key_watches.follow(())
+        self._status_watches.follow(())
+        self._watched = None
+        if self._alarm is not None and self._alarm.active():
+            self._alarm.cancel()
+
+    async def _withdraw(self) -> None:
+        """Delete the keys, and say in the reports that this is on purpose. The caller limits the time."""
+        for claim in self._writer.claims.values():
+            if claim.phase is Phase.OFFERED:
+                claim.leave()
+                self._claim_changed(claim)
+        while self._writer.may_have_keys:
+            try:
+                return await self._writer.flush()
+            except KVError as error:
+                # A member restarts, or there is an election. After a ConnectError, all servers have been tried.
+                if isinstance(error, ConnectError) or not is_outage(error):
+                    raise
+            await deferLater(self._channel.reactor, _OUTAGE_PAUSE_S)
+
+    async def _within(self, timeout_s: float, work: Callable[[], Coroutine[Any, Any, None]]) -> None:
+        try:
+            await Deferred.fromCoroutine(work()).addTimeout(timeout_s, self._channel.reactor)
+        except TimeoutError:
+            raise RPCError(Code.DEADLINE_EXCEEDED, f"no reply within {timeout_s:g} s") from None
+
+    def _add(self, offer: Offer) -> None:
+        claim = Claim(offer, self._channel.reactor, self._in_task, self._claim_changed)
+        self._writer.claims[offer.key] = claim
+        self._by_key.update(dict.fromkeys((offer.key, *offer.status_keys), claim))
+        claim.start()
+
+    def _follow_keys(self) -> None:
+        """Watch the keys of all claims, as far as that is permitted."""
+        claims, permissions = self._writer.claims, self._writer.permissions
+        watched = (list(claims.values()), permissions.limits)
+        if watched == self._watched or not self._is_running:
+            return
+        self._watched = watched
+        self._by_key = {key: each for each in claims.values() for key in (each.offer.key, *each.offer.status_keys)}
+        keys, status_keys = [], []
+        for service, offers in self._writer.offers_by_service().items():
+            if permissions.of(service) is not Access.NONE:
+                keys.append([each.key for each in offers])
+            if service and permissions.of(service) is Access.ALL:
+                status_keys.append([key for each in offers for key in each.status_keys])
+        self._key_watches.follow(keys)
+        self._status_watches.follow(status_keys)
+
+    def _claim_changed(self, claim: Claim) -> None:
+        self._writer.mark(claim)
+        self._wake_in(0)
+
+    def _key_changed(self, key: bytes, revision: int) -> None:
+        claim = self._by_key.get(key)
+        if claim is not None and revision > claim.revision:
+            self._writer.mark(claim, revision)
+            self._wake_in(_REPAIR_PAUSE_S)
+
+    def _changes_missed(self, keys: Iterable[bytes]) -> None:
+        for key in keys:
+            self._writer.doubt(self._by_key[key])
+        self._wake_in(_REPAIR_PAUSE_S)
+
+    def _wake_in(self, delay_s: float) -> None:
+        """All that changes until then is written together."""
+        if not self._is_running:
+            return
+        if self._alarm is None or not self._alarm.active():
+            self._alarm = self._channel.reactor.callLater(delay_s, self._wake)
+        elif not delay_s:
+            self._alarm.reset(0)
+
+    def _wake(self) -> None:
+        self._is_woken = True
+        self._sleeping.fire(None)
+
+
+class Registration(_Registrar):
+    """Keeps a key in the cluster until the end of the ``async with`` block, and creates it again after an outage.
+
+    If another program sets the same key, that program's value stays until its key is deleted. An :class:`Instance` also
+    has a report with the results of its checks, and has no key while it is disabled.
+
+    With checks, the key exists only while all of them pass. The block then begins without waiting for the key, because
+    the program may only pass the checks inside the block.
+
+    Args:
+        ttl_s: how long the key remains if this program crashes.
+        check: one check or several.
+    """
+
+    def __init__(self, channel: Channel, key: bytes | Instance, value: bytes, ttl_s: int, check: Checks = None) -> None:
+        checks = _checks_in(check)
+        offer = Offer.of(key, checks) if isinstance(key, Instance) else Offer(key, value, checks)
+        super().__init__(channel, f"register {offer.key.decode(errors='replace')!r}", [offer], ttl_s)
+
+    @property
+    def is_registered(self) -> bool:
+        """Whether the key exists, as far as this client knows."""
+        return any(map(self._writer.has_key, list(self._writer.claims.values())))
+
+    @returns_deferred
+    async def update(self, value: str | bytes) -> None:
+        """Change the value. During an outage this fails, but the key is created again with the new value."""
+        (offer,) = self._offers
+        offer = replace(offer, value=as_bytes(value))
+        if offer.instance is not None:
+            with suppress(ValueError):  # any value is allowed; the report then keeps the instance as it was
+                described = Instance.parse(offer.key, offer.value)
+                if described.address == offer.instance.address:
+                    offer = replace(offer, instance=replace(described, since=described.since or offer.instance.since))
+        self._offers = [offer]
+        if not self._is_running:
+            if offer.checks:
+                return
+            raise LeaseNotFoundError
+        claim = self._writer.claims[offer.key]
+        claim.offer, claim.is_pressing = offer, True
+        self._claim_changed(claim)
+        if claim.is_wanted:
+            await self._within(self._channel.timeout_s, self._writer.flush)
+
+
+class Registrations(_Registrar):
+    """Keeps any number of instances registered until the end of the block. They may change meanwhile.
+
+    Args:
+        ttl_s: how long the keys remain if this program crashes.
+        drain_s: how long the report of an instance that was removed says that it is leaving.
+    """
+
+    def __init__(self, channel: Channel, what: str, offers: Sequence[Offer], ttl_s: int, drain_s: float) -> None:
+        super().__init__(channel, what, offers, ttl_s)
+        self._drain_s = drain_s
+        self._draining: dict[Claim, IDelayedCall] = {}
+
+    def change(self, offers: Sequence[Offer]) -> None:
+        """Register these instances from now on. Those that stay the same are not touched."""
+        self._offers = offers
+        if not self._is_running:
+            return
+        claims = self._writer.claims
+        for key in claims.keys() - {each.key for each in offers}:
+            claim = claims[key]
+            if claim.phase is Phase.OFFERED:
+                claim.leave()
+                self._claim_changed(claim)
+                self._draining[claim] = self._channel.reactor.callLater(self._drain_s, self._drained, claim)
+        for offer in offers:
+            if offer.key not in claims:
+                self._add(offer)
+                continue
+            claim = claims[offer.key]
+            if claim in self._draining:
+                self._draining.pop(claim).cancel()
+            claim.change(offer)
+
+    async def until_ready(self, *, must_pass: bool) -> None:
+        """Wait until the cluster has a result of each check. Call this before :meth:`begin`.
+
+        Args:
+            must_pass: only a passing result counts. An instance in maintenance can be ready, too.
+        """
+        while True:
+            await self._flushes.add()
+            verdicts = [each.verdict for each in self._writer.claims.values()]
+            if all(each.is_passing if must_pass else each.has_results for each in verdicts):
+                return
+
+    async def leave(self) -> None:
+        """Take all instances out, and leave their reports until the end of the block.
+
+        During an outage, this returns after the channel's timeout at the latest, and goes on trying in the background.
+        """
+        self._offers = ()
+        try:
+            await self._within(self._channel.timeout_s, self._withdraw)
+        except KVError as error:
+            self._has_failed_to_leave = True
+            _log.warn("cannot leave now, so requests may still arrive: {error}", error=error)
+
+    def _halt(self) -> None:
+        super()._halt()
+        while self._draining:
+            _, call = self._draining.popitem()
+            call.cancel()
+
+    def _drained(self, claim: Claim) -> None:
+        del self._draining[claim]
+        claim.phase = Phase.GONE
+        self._claim_changed(claim)
+
+
+def _checks_in(check: Checks) -> tuple[Check, ...]:
+    if check is None:
+        return ()
+    is_one = isinstance(check, str) or callable(check) or not isinstance(check, Iterable)
+    several: Iterable[_OneCheck] = [check] if is_one else check  # type: ignore[assignment, list-item]
+    return tuple(each if isinstance(each, Check) else Check(each) for each in several)

@@ -1,0 +1,98 @@
+"""Notices when somebody changes the keys of a registration."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Sequence
+from typing import Final
+
+from twisted.internet.defer import Deferred
+from twisted.internet.task import deferLater
+from twisted.logger import Logger
+from twisted.python.failure import Failure
+
+from twistedkv.client.awaitable import is_cancellation
+from twistedkv.client.discovery.registration.access import Span
+from twistedkv.client.kv.watcher import Watcher, cancel_error
+from twistedkv.client.transport.channel import Channel
+from twistedkv.client.transport.retry import LASTING
+from twistedkv.errors import Code, KVError, PermissionDeniedError, QuotaExceededError
+from twistedkv.pb.rpc_pb2 import WatchCreateRequest
+
+_MAX_SEPARATE: Final = 8  # more services share a watch, which also gets the changes of all services between them
+_PAUSE_S: Final = 0.5
+_REFUSED_PAUSE_S: Final = 10.0
+
+_log = Logger()
+
+
+class Watches:
+    """The watches of keys below one prefix.
+
+    Args:
+        changed: gets a key, which may be any in the range, and the revision of its change.
+        missed: gets keys whose changes may have been missed.
+    """
+
+    def __init__(
+        self,
+        channel: Channel,
+        changed: Callable[[bytes, int], None],
+        missed: Callable[[Collection[bytes]], None],
+    ) -> None:
+        self._channel = channel
+        self._changed = changed
+        self._missed = missed
+        self._groups: Sequence[Collection[bytes]] = ()
+        self._may_share = True  # until the user turns out to have permissions only for single services
+        self._keys: dict[Span, Collection[bytes]] = {}
+        self._running: dict[Span, Deferred[None]] = {}
+
+    def follow(self, groups: Sequence[Collection[bytes]]) -> None:
+        """Watch these keys from now on; each group has those of one service."""
+        self._groups = groups
+        if self._is_shared:
+            groups = [[key for group in groups for key in group]]
+        self._keys = {Span.around(group): group for group in groups}
+        for span in self._running.keys() - self._keys.keys():
+            self._running.pop(span).cancel()
+        for span in self._keys.keys() - self._running.keys():
+            self._running[span] = Deferred.fromCoroutine(self._keep(span)).addErrback(_failed)
+
+    @property
+    def _is_shared(self) -> bool:
+        return self._may_share and len(self._groups) > _MAX_SEPARATE
+
+    async def _keep(self, span: Span) -> None:
+        while True:
+            pause_s = _PAUSE_S
+            try:
+                await self._watch(span)
+            except KVError as error:
+                if error.code == Code.CANCELLED:
+                    return
+                if isinstance(error, PermissionDeniedError) and self._is_shared:
+                    self._may_share = False
+                    del self._running[span]
+                    self.follow(self._groups)
+                    return
+                if error.code in LASTING or isinstance(error, QuotaExceededError):
+                    self._missed(self._keys[span])  # comparing the keys shows what is refused
+                    pause_s = _REFUSED_PAUSE_S
+            await deferLater(self._channel.reactor, pause_s)
+
+    async def _watch(self, span: Span) -> None:
+        request = WatchCreateRequest(key=span.start, range_end=span.end)
+        is_quiet = span != next(iter(self._keys), span)  # one watch is enough to log an outage
+        with Watcher(self._channel, request, is_quiet=is_quiet) as watcher:
+            async for response in watcher:
+                if response.canceled:
+                    raise cancel_error(response)
+                if response.created:
+                    self._missed(self._keys[span])
+                for event in response.events:
+                    self._changed(event.kv.key, event.kv.mod_revision)
+
+
+def _failed(failure: Failure) -> None:
+    if not is_cancellation(failure):
+        _log.failure("the watch of a registration has ended", failure)

@@ -1,0 +1,241 @@
+"""Writes the keys of many claims with one lease, in few transactions."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Final
+
+from twisted.internet.defer import Deferred, DeferredLock
+
+from twistedkv.client.concurrency.lease import Lease
+from twistedkv.client.discovery.registration.access import Access, Permissions
+from twistedkv.client.discovery.registration.claim import Claim, Offer, Phase
+from twistedkv.client.transport.channel import Channel
+from twistedkv.errors import (
+    KVError,
+    LeaseNotFoundError,
+    NoSpaceError,
+    PermissionDeniedError,
+    QuotaExceededError,
+    RequestTooLargeError,
+    TooManyOpsError,
+)
+from twistedkv.pb.methods import LEASE_REVOKE, TXN
+from twistedkv.pb.rpc_pb2 import LeaseRevokeRequest, RequestOp, TxnRequest
+
+_MAX_BATCH: Final = 100  # claims in a transaction; with the three operations of each, below --max-txn-ops of 128
+_ANY_REVISION: Final = 1 << 63  # later than all that is known
+
+
+class _SharedLease(Lease):
+    def abandon(self) -> None:
+        """Stop renewing it, but do not revoke it, so that its keys stay until they have another lease."""
+        if self._keeping is not None:
+            self._keeping.cancel()
+
+
+@dataclass(frozen=True, slots=True)
+class _Write:
+    claim: Claim
+    request: TxnRequest
+
+
+class Writer:
+    """Brings the keys in the cluster into the state that their claims ask for.
+
+    Attributes:
+        claims: by key.
+        lease: the current one. It is replaced when it may have expired, and the keys move to the new one.
+    """
+
+    def __init__(self, channel: Channel, ttl_s: int) -> None:
+        self._channel = channel
+        self._lock = DeferredLock()
+        self._due: dict[Claim, None] = {}  # in order
+        self._heard: dict[Claim, int] = {}  # the revision of the last change that a watch has reported
+        self._own_leases: set[int] = set()  # all that may have keys, even if this client has given them up
+        self.claims: dict[bytes, Claim] = {}
+        self.permissions = Permissions(channel)
+        self.lease = _SharedLease(channel, ttl_s)
+
+    @property
+    def may_have_keys(self) -> bool:
+        """Whether anything may have been written."""
+        return bool(self._own_leases)
+
+    def has_key(self, claim: Claim) -> bool:
+        """Whether the key exists, as far as this client knows."""
+        lease_id = claim.lease_of_key
+        is_given_up = lease_id != self.lease.id and lease_id in self._own_leases
+        return claim.is_wanted and lease_id is not None and self.lease.is_alive and not is_given_up
+
+    def offers_by_service(self) -> dict[str, list[Offer]]:
+        """The offers of all claims."""
+        return by_service(claim.offer for claim in self.claims.values())
+
+    def mark(self, claim: Claim, revision: int = 0) -> None:
+        """Let the next :meth:`flush` look at a claim, whose keys have changed at ``revision`` if that is given."""
+        if self.claims.get(claim.offer.key) is not claim:  # a watch may still report one that is gone
+            return
+        self._due[claim] = None
+        if revision:
+            self._heard[claim] = max(revision, self._heard.get(claim, 0))
+
+    def doubt(self, claim: Claim) -> None:
+        """Let the next :meth:`flush` compare the keys of a claim, even if it has nothing to write."""
+        self.mark(claim, _ANY_REVISION)
+
+    async def flush(self) -> None:
+        """Write all that is due. What has failed stays due.
+
+        Raises:
+            KVError: the cluster cannot be reached, or refuses a write. A missing permission is an error only if it
+                concerns all services.
+        """
+        async with self._lock:
+            await self._examine(self.permissions.due())
+            if not self.lease.is_alive:
+                self._mark_all()
+            while True:
+                batch = await self._next_batch()
+                if not batch:
+                    break
+                await self._write(batch)
+            self._forget_unused()
+        if self.claims and all(self._access(each) is Access.NONE for each in self.claims.values()):
+            raise PermissionDeniedError
+
+    async def revoke(self) -> None:
+        """Delete all keys that have one of our leases."""
+        self.lease.abandon()
+        for lease_id in sorted(self._own_leases):
+            # A lease with a key that may no longer be written cannot be revoked, and expires.
+            with suppress(LeaseNotFoundError, PermissionDeniedError):
+                await self._channel.unary(LEASE_REVOKE, LeaseRevokeRequest(ID=lease_id))
+            self._own_leases.discard(lease_id)
+
+    def when_lease_is_lost(self) -> Deferred[None]:
+        """Never fires if there is nothing that needs a lease."""
+        is_needed = any(self._access(each) is not Access.NONE for each in self.claims.values())
+        return self.lease.when_lost() if is_needed else Deferred()
+
+    def _forget_unused(self) -> None:
+        if len(self._own_leases) > 1:
+            self._own_leases &= {self.lease.id}.union(*(each.leases for each in self.claims.values()))
+        if self.permissions.limits:
+            self.permissions.keep_only(self.offers_by_service())
+
+    def _mark_all(self) -> None:
+        for claim in self.claims.values():
+            self.doubt(claim)
+
+    def _access(self, claim: Claim) -> Access:
+        return self.permissions.of(claim.offer.service)
+
+    async def _next_batch(self) -> list[_Write]:
+        """The next writes. They are chosen only when there is a lease, so that they have the checks' latest results."""
+        if not self.lease.is_alive and any(self._access(each) is not Access.NONE for each in self._due):
+            await self._replace_lease()
+        batch: list[_Write] = []
+        for claim in list(self._due):
+            operations = self._operations(claim)
+            is_known = claim.revision > 0 and claim.revision >= self._heard.get(claim, 0)
+            if self._access(claim) is Access.NONE or (is_known and not operations):
+                self._settle(claim)
+                continue
+            batch.append(self._prepare(claim, operations))
+            if len(batch) == _MAX_BATCH:
+                break
+        return batch
+
+    def _operations(self, claim: Claim) -> list[RequestOp]:
+        return claim.operations(self.lease.id, self._own_leases, self._access(claim) is Access.ALL)
+
+    def _prepare(self, claim: Claim, operations: Sequence[RequestOp]) -> _Write:
+        self._heard.pop(claim, None)
+        return _Write(claim, claim.request(operations, self._access(claim) is Access.ALL))
+
+    def _settle(self, claim: Claim) -> None:
+        del self._due[claim]
+        self._heard.pop(claim, None)
+        claim.log_if_taken(self._own_leases)
+        if claim.phase is Phase.GONE:
+            del self.claims[claim.offer.key]
+
+    async def _replace_lease(self) -> None:
+        self.lease.abandon()
+        self.lease = _SharedLease(self._channel, self.lease.ttl_s)
+        await self.lease.grant()
+        self._own_leases.add(self.lease.id)
+        self._mark_all()
+
+    async def _write(self, batch: Sequence[_Write]) -> None:
+        try:
+            await self._send(batch)
+        except LeaseNotFoundError:  # somebody has revoked it, or a backup was restored
+            self.lease.abandon()
+        except PermissionDeniedError:
+            if not await self._examine({each.claim.offer.service for each in batch}):
+                if any(self.lease.id in each.leases for each in self.claims.values()):
+                    # A put needs the permission for all keys of its lease, so the fault is with another service.
+                    self.lease.abandon()
+                raise
+        except (NoSpaceError, QuotaExceededError):
+            await self._delete_only()
+            raise
+
+    async def _send(self, batch: Sequence[_Write]) -> None:
+        request = TxnRequest(success=[RequestOp(request_txn=each.request) for each in batch])
+        try:
+            response = await self._channel.unary(TXN, request)
+        except (TooManyOpsError, RequestTooLargeError):  # the server has lower limits than usual
+            if len(batch) == 1:
+                self._due[batch[0].claim] = self._due.pop(batch[0].claim)  # the others go first next time
+                raise
+            middle = len(batch) // 2
+            await self._send(batch[:middle])
+            await self._send(batch[middle:])
+            return
+        for write, answer in zip(batch, response.responses, strict=True):
+            write.claim.answered(write.request, answer.response_txn, response.header.revision)
+
+    async def _delete_only(self) -> None:
+        """A full database or prefix takes no report, but an instance that has failed must still leave."""
+        writes = []
+        for claim in self._due:
+            if self._access(claim) is not Access.NONE and not claim.is_wanted:
+                deletes = [each for each in self._operations(claim) if each.HasField("request_delete_range")]
+                writes.append(self._prepare(claim, deletes))
+        for start in range(0, len(writes), _MAX_BATCH):
+            with suppress(KVError):
+                await self._send(writes[start : start + _MAX_BATCH])
+
+    async def _examine(self, services: Collection[str]) -> bool:
+        """Ask for the permissions of these services. Returns whether any have changed."""
+        if not services:
+            return False
+        offers = self.offers_by_service()
+        if not self.permissions.limits:  # all services at once, so that one line names them
+            services = offers
+        changed = await self.permissions.examine({each: offers[each] for each in services if each in offers})
+        for claim in self.claims.values():
+            if claim.offer.service not in changed:
+                continue
+            self.doubt(claim)
+            if self._access(claim) is not Access.ALL and self.lease.id in claim.leases:
+                self.lease.abandon()  # it would keep keys alive that can no longer be corrected
+            if self._access(claim) is Access.NO_STATUS:
+                claim.forget_status()
+        if not self.lease.is_alive:
+            self._mark_all()
+        return bool(changed)
+
+
+def by_service(offers: Iterable[Offer]) -> dict[str, list[Offer]]:
+    """The offers of each service."""
+    found: dict[str, list[Offer]] = {}
+    for offer in offers:
+        found.setdefault(offer.service, []).append(offer)
+    return found

@@ -1,0 +1,298 @@
+"""How the instances of services are doing, as keys below ``service-status/NAME/``.
+
+Readers such as Go's resolver take every key below ``services/NAME/`` for an instance that can be used. So all else is
+under a prefix of its own, and is optional: a program may lack the permission for it, or not know it.
+
+- ``service-status/NAME/ADDRESS`` is a :class:`Report`. It has the lease of its instance, whether that is well or not.
+- ``service-status/NAME/ADDRESS/maintenance`` is a :class:`Maintenance`. It has no lease, so it outlasts a restart.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
+from datetime import UTC, datetime
+from enum import StrEnum
+from typing import Any, Final
+
+from twistedkv.client.discovery.instances import (
+    SERVICES,
+    WRONG_SHAPE,
+    Instance,
+    OnMalformed,
+    counted_keys,
+    is_service_name,
+    json_fields,
+    log_malformed,
+    time_of,
+)
+from twistedkv.client.kv.rangereader import RangeReader
+from twistedkv.client.transport.channel import Channel
+from twistedkv.errors import PermissionDeniedError
+from twistedkv.pb.methods import DELETE_RANGE, PUT
+from twistedkv.pb.rpc_pb2 import DeleteRangeRequest, PutRequest
+
+STATUSES: Final = b"service-status/"
+MAX_REASON_LENGTH: Final = 1000  # characters, for a maintenance
+
+_MAINTENANCE: Final = "maintenance"
+
+
+class State(StrEnum):
+    """The state of an instance. Only instances that are passing get requests.
+
+    Attributes:
+        PASSING: all its checks pass.
+        FAILING: a check fails, or has not passed yet.
+        MAINTENANCE: it was disabled with ``tkv service disable``.
+        LEAVING: it is shutting down gracefully, and is draining its requests.
+    """
+
+    PASSING = "passing"
+    FAILING = "failing"  # also until its checks have passed for the first time
+    MAINTENANCE = "maintenance"
+    LEAVING = "leaving"  # it was stopped on purpose, and finishes its requests
+
+
+@dataclass(frozen=True, slots=True)
+class CheckResult:
+    """The result of one check of an instance.
+
+    Attributes:
+        name: the name of the check, which is unique among the checks of the instance.
+        is_passing: whether the check passes.
+        output: what the check has reported, such as the reason for its failure.
+        since: when the check began to pass or to fail, by the clock of the instance's machine.
+    """
+
+    name: str
+    is_passing: bool
+    output: str = ""
+    since: datetime | None = field(default=None, compare=False)
+
+
+@dataclass(frozen=True, slots=True)
+class Report:
+    """What the program that has registered an instance says about it."""
+
+    instance: Instance
+    checks: tuple[CheckResult, ...] = ()
+    is_leaving: bool = False
+
+    def encoded(self) -> bytes:
+        """The value of :func:`report_key`."""
+        checks = [
+            {"Name": each.name, "Passing": each.is_passing, "Output": each.output, "Since": time_text(each.since)}
+            for each in self.checks
+        ]
+        return json.dumps(self.instance.fields() | {"Checks": checks, "Leaving": self.is_leaving}).encode()
+
+
+@dataclass(frozen=True, slots=True)
+class Maintenance:
+    """The record that an operator has disabled an instance.
+
+    Attributes:
+        service, address: the service and the address of the instance.
+        reason: the reason that the operator has given.
+        since: when the instance was disabled.
+    """
+
+    service: str
+    address: str
+    reason: str = ""
+    since: datetime | None = field(default=None, compare=False)
+
+    def encoded(self) -> bytes:
+        """The value of :func:`maintenance_key`."""
+        return json.dumps({"Reason": self.reason, "Since": time_text(self.since)}).encode()
+
+
+Entry = Instance | Report | Maintenance  # what a key below one of the two prefixes holds
+
+
+@dataclass(frozen=True, slots=True)
+class Status:
+    """An instance in any state, with the results of its checks.
+
+    Attributes:
+        instance: the instance.
+        state: its state.
+        checks: the latest :class:`CheckResult` of each check.
+        maintenance: None unless the instance was disabled; otherwise its :class:`Maintenance`.
+        is_registered: False if only the maintenance record is left, for example while the machine is down.
+    """
+
+    instance: Instance
+    state: State
+    checks: tuple[CheckResult, ...] = ()
+    maintenance: Maintenance | None = None
+    is_registered: bool = True
+
+    @property
+    def since(self) -> datetime | None:
+        """When the instance entered its state; None if that is not known."""
+        if self.maintenance is not None:
+            return self.maintenance.since
+        if self.state is State.PASSING:
+            return max(filter(None, [self.instance.since, *(each.since for each in self.checks)]), default=None)
+        if self.state is State.FAILING:
+            return min((each.since for each in self.checks if each.since and not each.is_passing), default=None)
+        return None
+
+    @property
+    def output(self) -> str:
+        """Why the instance gets no requests: the reason for its maintenance, or the output of its failing checks."""
+        if self.maintenance is not None:
+            return self.maintenance.reason
+        return "\n".join(f"{each.name}: {each.output}" for each in self.checks if not each.is_passing)
+
+
+def report_key(instance: Instance) -> bytes:
+    """Where its :class:`Report` is."""
+    return STATUSES + f"{instance.service}/{instance.address}".encode()
+
+
+def maintenance_key(instance: Instance) -> bytes:
+    """Where its :class:`Maintenance` is."""
+    return report_key(instance) + f"/{_MAINTENANCE}".encode()
+
+
+def time_text(time: datetime | None) -> str | None:
+    """A time for JSON."""
+    return None if time is None else time.isoformat(timespec="seconds")
+
+
+def parse_entry(key: bytes, value: bytes) -> Entry:
+    """What a key below ``services/`` or ``service-status/`` holds. Raises ValueError if it is malformed."""
+    if not key.startswith(STATUSES):
+        return Instance.parse(key, value)
+    try:
+        match key.removeprefix(STATUSES).decode().split("/"):
+            case [service, _] if is_service_name(service):
+                return _report(service, json_fields(value.decode("utf-8-sig")))
+            case [service, address, last] if is_service_name(service) and last == _MAINTENANCE:
+                return _maintenance(Instance(service, address), value)
+    except (ValueError, *WRONG_SHAPE):
+        raise ValueError("it is not the status of an instance") from None
+    raise ValueError("its name is not service-status/NAME/ADDRESS, with a NAME in lower case")
+
+
+def _report(service: str, fields: Mapping[str, Any]) -> Report:
+    checks = tuple(map(_check_result, fields.get("checks") or ()))
+    return Report(Instance.from_fields(service, fields), checks, fields.get("leaving") is True)
+
+
+def _check_result(fields: Mapping[str, Any]) -> CheckResult:
+    name, output = _text(fields["Name"]), _text(fields.get("Output"))
+    return CheckResult(name, fields["Passing"] is True, output, time_of(fields.get("Since")))
+
+
+def _text(value: object) -> str:
+    """JSON can hold half of a surrogate pair, which could not be written anywhere."""
+    return str(value or "").encode(errors="replace").decode()
+
+
+def _maintenance(instance: Instance, value: bytes) -> Maintenance:
+    """Any value counts, because an operator may put the key by hand. One that is not our JSON is the reason."""
+    reason, since = value.decode("utf-8-sig", errors="replace").strip(), None
+    with suppress(ValueError, *WRONG_SHAPE):
+        fields = json_fields(reason)
+        reason, since = _text(fields.get("reason")), time_of(fields.get("since"))
+    return Maintenance(instance.service, instance.address, reason, since)
+
+
+def entries_in(pairs: Iterable[tuple[bytes, bytes]], on_malformed: OnMalformed = log_malformed) -> dict[bytes, Entry]:
+    """The entries in keys and their values, by key."""
+    entries = {}
+    for key, value in pairs:
+        try:
+            entries[key] = parse_entry(key, value)
+        except ValueError as error:
+            on_malformed(key, error)
+    return entries
+
+
+def statuses_of(entries: Mapping[bytes, Entry]) -> list[Status]:
+    """One status for each instance that the entries name, sorted by service and address.
+
+    An instance is passing if it has a key below ``services/`` and no maintenance, whatever its report says. So a reader
+    whose two watches are not at the same revision still agrees with readers that know only ``services/``.
+    """
+    instances = {key: each for key, each in entries.items() if isinstance(each, Instance)}
+    listed = {_identity(instances[key]): instances[key] for key in counted_keys(instances)}
+    reports = {_identity(each.instance): each for each in entries.values() if isinstance(each, Report)}
+    disabled = {_identity(each): each for each in entries.values() if isinstance(each, Maintenance)}
+    return [
+        _status(identity, listed.get(identity), reports.get(identity), disabled.get(identity))
+        for identity in sorted(listed.keys() | reports.keys() | disabled.keys())
+    ]
+
+
+def _identity(entry: Instance | Maintenance) -> tuple[str, str]:
+    return entry.service, entry.address
+
+
+def _status(
+    identity: tuple[str, str], listed: Instance | None, report: Report | None, maintenance: Maintenance | None
+) -> Status:
+    registered = listed or (report.instance if report else None)
+    if maintenance is not None:
+        state = State.MAINTENANCE
+    elif listed is not None:
+        state = State.PASSING
+    else:
+        state = State.LEAVING if report and report.is_leaving else State.FAILING
+    checks = report.checks if report else ()
+    return Status(registered or Instance(*identity), state, checks, maintenance, registered is not None)
+
+
+def passing(statuses: Iterable[Status]) -> list[Instance]:
+    """The instances that may get requests."""
+    return [each.instance for each in statuses if each.state is State.PASSING]
+
+
+async def read_entries(
+    channel: Channel, service: str = "", on_denied: Callable[[], None] = lambda: None
+) -> dict[bytes, Entry]:
+    """The entries of a service, or of all services, as of one revision.
+
+    Args:
+        on_denied: called if the user may not read ``service-status/``. The result then has only passing instances.
+    """
+    folder = service.encode() + b"/" if service else b""
+    listed = RangeReader(channel, SERVICES + folder)
+    pairs = await _pairs_of(listed)
+    reported = STATUSES + folder
+    if reported not in channel.refusals:
+        try:
+            return entries_in(pairs + await _pairs_of(RangeReader(channel, reported, listed.revision)))
+        except PermissionDeniedError:
+            channel.refusals.add(reported)
+    on_denied()
+    return entries_in(pairs)
+
+
+async def read_statuses(channel: Channel, service: str = "", tag: str = "") -> list[Status]:
+    """All instances of a service, or of all services, that have a tag if one is given. See :func:`read_entries`."""
+    found = statuses_of(await read_entries(channel, service))
+    return [each for each in found if not tag or tag in each.instance.tags]
+
+
+async def begin_maintenance(channel: Channel, status: Status, reason: str) -> None:
+    """Disable an instance. If it is disabled already, it keeps its time, and without a new reason the old one."""
+    instance = status.instance
+    before = status.maintenance or Maintenance(instance.service, instance.address, since=datetime.now(UTC))
+    maintenance = replace(before, reason=reason or before.reason)
+    await channel.unary(PUT, PutRequest(key=maintenance_key(instance), value=maintenance.encoded()))
+
+
+async def end_maintenance(channel: Channel, instance: Instance) -> None:
+    """Enable an instance, if it is disabled."""
+    await channel.unary(DELETE_RANGE, DeleteRangeRequest(key=maintenance_key(instance)))
+
+
+async def _pairs_of(reader: RangeReader) -> list[tuple[bytes, bytes]]:
+    return [(pair.key, pair.value) async for page in reader.pages() for pair in page]
