@@ -12,7 +12,7 @@ import time
 from pathlib import Path
 
 from tests.support.servers.processes import HANG_S
-from twistedkv.cli.programs.family import running_processes
+from twistedkv.agent.supervisor.processtree import running_processes
 
 # Prints its ID, each signal that an argument names, and each line of the FIFO "orders". A number is its exit status.
 _SERVER = """

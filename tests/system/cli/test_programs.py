@@ -122,7 +122,7 @@ class RegisterTests(Case):
 
     def test_stubborn_program(self) -> None:
         """Even without a cluster, a program gets SIGTERM after the drain, and is killed if it does not end."""
-        setup = "from twistedkv.cli.programs import program; program.KILL_AFTER_S = 0"
+        setup = "from twistedkv.agent.supervisor import program; program.KILL_AFTER_S = 0"
         self.tkv(*REGISTER, "--command-timeout=2s", "--drain=10ms", "--stop-timeout=1s", *REPORTER, setup=setup)
         self.expect("ready")
         self.server.kill9()

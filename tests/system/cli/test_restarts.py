@@ -11,8 +11,8 @@ from twisted.internet.testing import MemoryReactor
 
 from tests.support.servers.processes import HANG_S
 from tests.system.client.programs import ProgramCase
-from twistedkv.cli.services.readiness import withholding_readiness
-from twistedkv.cli.services.restarts import MAX_TRIES
+from twistedkv.agent.supervisor.readiness import withholding_readiness
+from twistedkv.agent.supervisor.restarts import MAX_TRIES
 
 # Prints $A, and fails if that is "bad". Then it sends each line of its input as a notification, and echoes it.
 _PROGRAM: Final = """
@@ -173,7 +173,7 @@ class RestartTests(ProgramCase):
     def test_program_does_not_die(self) -> None:
         """The turn ends if the old program outlives the time at which SIGKILL should have ended it."""
         patch = (
-            "from twistedkv.cli.programs import Program; Program._signal_stop = lambda *_, **__: None\n"
+            "from twistedkv.agent.supervisor import Program; Program._signal_stop = lambda *_, **__: None\n"
             "Program._enforce_stop = lambda _: None; restarts.KILL_AFTER_S = 0"
         )
         command = self.instance("--stop-timeout=10ms", patch=patch)

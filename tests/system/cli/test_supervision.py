@@ -17,8 +17,8 @@ from tests.support.clients.supervised import Output, install_programs, is_runnin
 from tests.support.servers.cluster import until
 from tests.support.servers.processes import HANG_S
 from tests.system.client.programs import ProgramCase
-from twistedkv.cli.programs import companions
-from twistedkv.cli.programs.family import Process, listed_by_ps, running_processes, send
+from twistedkv.agent.supervisor import companions
+from twistedkv.agent.supervisor.processtree import Process, listed_by_ps, running_processes, send
 
 # Runs a command with the default for the signals that a test runner in the background ignores, and with a terminal.
 _LAUNCHER = """

@@ -12,15 +12,15 @@ import click
 from twisted.internet.defer import Deferred
 from twisted.internet.error import CannotListenError
 
+from twistedkv.agent.consul.resource import datacenter_option
+from twistedkv.agent.http.catalog import CatalogSite
+from twistedkv.agent.http.connections import LimitedFactory, reserve_descriptors
+from twistedkv.agent.supervisor import SignalInbox, run_until
+from twistedkv.agent.supervisor.readiness import notify_ready
 from twistedkv.cli.command import Command
 from twistedkv.cli.failures import CommandError, Status
-from twistedkv.cli.programs import SignalInbox, run_until
-from twistedkv.cli.services.consul.resource import datacenter_option
 from twistedkv.cli.services.following import log_to_terminal, say
 from twistedkv.cli.services.listing import reading_instances
-from twistedkv.cli.services.readiness import notify_ready
-from twistedkv.cli.services.serving.connections import LimitedFactory, reserve_descriptors
-from twistedkv.cli.services.web import CatalogSite
 from twistedkv.cli.session import connected
 from twistedkv.client.discovery.catalog import Catalog
 from twistedkv.client.transport.channel import Channel
@@ -65,8 +65,8 @@ async def serve(
     reading the services through DNS rebinding. A reverse proxy for browsers must also send such a Host header.
     """
     # twisted.names is slow to import.
-    from twistedkv.cli.services.dns.hosts import look_up_in_thread
-    from twistedkv.cli.services.dns.responder import Responder, TCPResponder, UDPResponder
+    from twistedkv.agent.dns.hosts import look_up_in_thread
+    from twistedkv.agent.dns.responder import Responder, TCPResponder, UDPResponder
 
     domain = domain.lower().strip(".")
     if not (dns or http):

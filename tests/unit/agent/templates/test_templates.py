@@ -1,0 +1,280 @@
+"""Templates and their filters."""
+
+from __future__ import annotations
+
+import base64
+import io
+import json
+import os
+import subprocess
+from contextlib import redirect_stderr
+from pathlib import Path
+
+import yaml
+from hypothesis import given, settings
+from hypothesis import strategies as st
+from jinja2 import Environment
+from twisted.internet.defer import Deferred
+from twisted.internet.testing import MemoryReactorClock
+from twisted.trial.unittest import SynchronousTestCase
+
+from twistedkv.agent.templates import Functions, Template
+from twistedkv.cli.failures import CommandError
+from twistedkv.client import Instance, instances_in
+
+_TEXT = st.text(st.characters(codec="utf-8", exclude_characters="\0\ufeff") | st.sampled_from("'\"\\$`\n\r #:\x85"))
+_WORDS = _TEXT | st.sampled_from(["no", "1.10", "~", "- a", "a: b", "$(echo a)", "a...\n", "a b " * 100])
+_DATA = st.recursive(
+    st.none() | st.booleans() | st.integers() | st.floats(allow_nan=False, allow_infinity=False) | _WORDS,
+    lambda inner: st.lists(inner) | st.dictionaries(_WORDS, inner),
+    max_leaves=8,
+)
+
+
+class _Case(SynchronousTestCase):
+    def setUp(self) -> None:
+        self.file = Path(self.mktemp())
+        self.template = Template(self.file)
+        self.keys = {b"s/a": b"1", b"s/b": b"2", b"nul": b"a\0", b"binary": b"\xff", b"services/web/1": b"b:1"}
+        self.keys |= {b"services/web/2": b'{"Addr": "a:2", "Tags": ["v2"]}', b"services/web/3": b"{"}
+        self.skipped: list[bytes] = []
+
+    def read(self, name: bytes, is_prefix: bool) -> dict[bytes, bytes]:
+        return {key: value for key, value in self.keys.items() if key == name or (is_prefix and key.startswith(name))}
+
+    def find(self, service: str) -> list[Instance]:
+        pairs = self.read(f"services/{service}/".encode() if service else b"services/", True)
+        return instances_in(pairs.items(), lambda key, _: self.skipped.append(key))
+
+    def render(self, source: str, encoding: str = "utf-8") -> str:
+        self.file.write_bytes(source.encode(encoding))
+        return self.template.render(Functions(self.read, self.find)).decode(errors="surrogateescape")
+
+
+class TemplateTests(_Case):
+    def test_prefix_without_its_slash(self) -> None:
+        """There is one warning, however often the template is rendered."""
+        self.keys |= {b"shop/a": b"1", b"shop-eu/a": b"2"}
+        with redirect_stderr(io.StringIO()) as said:
+            for prefix in ("shop/", "shop", "shop"):
+                self.render(f'{{{{ keys("{prefix}") | length }}}}')
+        (line,) = said.getvalue().splitlines()
+        self.assertIn("shop-eu/a", line)
+
+    def test_functions(self) -> None:
+        """A template gets keys, defaults, prefixes and instances, without the malformed ones."""
+        source = """[{{ key("s/a") }}, {{ key("none", 7) }}, {{ keys("s/") | json }},
+            {{ service("web") | map(attribute="port") | json }},
+            {{ (service("web", "v2") | json | from_json)[0].port }},
+            {{ services().web | length }}, {{ service("none") | json }}]"""
+        self.assertEqual(json.loads(self.render(source)), [1, 7, {"a": "1", "b": "2"}, [2, 1], 2, 2, []])
+        self.assertEqual(set(self.skipped), {b"services/web/3"})
+
+    def test_unknown_field(self) -> None:
+        """The error for a field of consul-template names those that exist."""
+        error = self.assertRaises(CommandError, self.render, "{{ service('web')[0].Address }}")
+        self.assertRegex(str(error), "Address.*address, host")
+
+    def test_nothing(self) -> None:
+        """A condition without ``else`` may give nothing."""
+        self.assertEqual(self.render("a{{ 1 if key('s/a') == '2' }}b"), "ab")
+
+    def test_files_from_windows(self) -> None:
+        """A byte order mark is dropped, and the line ends stay."""
+        for encoding in ("utf-8-sig", "utf-16"):
+            self.assertEqual(self.render("ü\r\n{% if 1 %}\r\nb\r\n{% endif %}\r\n", encoding), "ü\r\nb\r\n")
+        self.assertRaises(CommandError, self.render, "ü", "latin-1")
+
+    def test_errors(self) -> None:
+        """A fault in a template, or a step out of the sandbox, is one line with the line's number."""
+        faults = ["1 +", "1 / 0", "1 | none", "key('none')", "key('')", "key('nul')", "key('binary')", "key(typo)"]
+        faults += ["typo", "typo | json", "[typo] | yaml", "typo | shell", "'{' | from_json", "range(10**9)"]
+        faults += ["keys('s/').items", "keys('s/').values | shell", "service('web') | map(attribute='port')"]
+        faults += ["key.__self__", "''.__class__", "service('web')[0].parse.__globals__"]
+        for source in [*(f"{{{{ {each} }}}}" for each in faults), f"{{% include '{self.file}' %}}"]:
+            error = self.assertRaises(CommandError, self.render, f"a\n{source}\nb")
+            self.assertRegex(str(error), rf"\A{self.file}:2: .+\Z")
+
+    @settings(max_examples=60)
+    @given(_DATA)
+    def test_json_and_yaml(self, data: object) -> None:
+        """Parsers read the same data that went into the filters."""
+        self.keys[b"k"] = json.dumps(data).encode()
+        self.assertEqual(json.loads(self.render("{{ key('k') | from_json | json }}")), data)
+        text = self.render("a:\n  b: {{ key('k') | from_json | yaml }}\n  c: 1\n")
+        self.assertEqual(yaml.safe_load(text), {"a": {"b": data, "c": 1}})
+
+    @settings(max_examples=40)
+    @given(_WORDS)
+    def test_shell(self, text: str) -> None:
+        """A shell reads a value as one word."""
+        self.keys[b"k"] = text.encode()
+        script = self.render("printf '<%s>' {{ key('k') | shell }}")
+        self.assertEqual(subprocess.check_output(["sh", "-c", script]).decode(), f"<{text}>")
+
+    def test_comma_and_underscore(self) -> None:
+        """A tag with a comma is one tag."""
+        self.keys[b"services/my_shop/1"] = b'{"Addr": "a:1", "Tags": ["a,b"]}'
+        source = "{{ service('my_shop', 'a,b') | length }}{{ service('my_shop', 'a') | length }}"
+        self.assertEqual(self.render(source), "10")
+
+    def test_names_of_services(self) -> None:
+        """Case does not matter, and a name or tag that nothing can have is an error, also after ``services()``."""
+        self.keys[b"services/by.hand/1"] = b"a:1"
+        for first in ("", "{% set _ = services() %}"):
+            self.assertEqual(
+                self.render(first + "{{ service('Web') | length }}{{ service('by.hand') | length }}"), "21"
+            )
+            for arguments in ("'web|passing'", "'v2.web'", "'web@dc1'", "'web/'", "'web '", "none", "'web', ['v2']"):
+                self.assertRaises(CommandError, self.render, f"{first}{{{{ service({arguments}) }}}}")
+
+    def test_meta_and_weight(self) -> None:
+        """Both are attributes of an instance, and fields of its JSON."""
+        self.keys[b"services/db/1"] = Instance("db", "a:1", meta={"zone": "b"}, weight=3).encoded()
+        self.assertEqual(self.render("{% set db = service('db')[0] %}{{ db.meta.zone }} {{ db.weight }}"), "b 3")
+        (found,) = json.loads(self.render("{{ service('db') | json }}"))
+        self.assertEqual((found["meta"], found["weight"]), ({"zone": "b"}, 3))
+
+    def test_env(self) -> None:
+        """An empty variable is set, and a missing one needs a default."""
+        self.patch(os, "environ", {"A": "1", "EMPTY": ""})
+        self.assertEqual(self.render("{{ env('A') }},{{ env('EMPTY', 2) }},{{ env('B', 3) }}"), "1,,3")
+        self.assertIn("'B'", str(self.assertRaises(CommandError, self.render, "{{ env('B') }}")))
+
+    def test_base64(self) -> None:
+        """Any bytes go through both filters unchanged, and decoding takes the usual variants."""
+        for data in (b"", "ü\r\n".encode(), b"\xef\xbb\xbfmarked", bytes(range(256))):
+            self.keys[b"b/k"] = data
+            self.assertEqual(self.render("{{ key('b/k') | base64 }}"), base64.b64encode(data).decode())
+            self.assertEqual(self.render("{{ keys('b/').k | base64 }}"), base64.b64encode(data).decode())
+            for text in (base64.encodebytes(data), base64.urlsafe_b64encode(data).rstrip(b"=")):
+                self.keys[b"k"] = text
+                self.assertEqual(self.render("{{ key('k') | from_base64 }}").encode(errors="surrogateescape"), data)
+        for wrong in ("'a' | from_base64", "'a!bc' | from_base64", "'/w==' | from_base64 | json", "[1] | base64"):
+            self.assertRaises(CommandError, self.render, f"{{{{ {wrong} }}}}")
+
+    def test_binary_value_as_text(self) -> None:
+        """Every other use of a binary value is an error that names the key."""
+        for use in ("", "| json", "| int", "| default(1)", "~ 'a'", "== 'a'", "| shell", "| length", "and 1"):
+            error = self.assertRaises(CommandError, self.render, f"{{{{ key('binary') {use} }}}}")
+            self.assertIn("value of binary", str(error))
+
+    def test_errors_quote_no_value(self) -> None:
+        """Neither a value nor a part of it is in a message; the template's own words are."""
+        for secret in ("db://shop:sesame@a/b", 'it\'s "sesame"', "a'sesame" * 100):
+            self.keys[b"k"] = secret.encode()
+            for fault in (
+                *("{}[k]", "{}[k[2:]]", "[].index(k)", "{}.pop(k)", "k | from_json", "k | from_base64", "k + 1"),
+                *("service(k)", "env(k)", "key(k)", "[1] | map(k) | list", "'{:{}}'.format(1, k)"),
+            ):
+                error = self.assertRaises(CommandError, self.render, f"{{% set k = key('k') %}}{{{{ {fault} }}}}")
+                self.assertNotIn("sesame", str(error))
+        self.assertIn("'adress'", str(self.assertRaises(CommandError, self.render, "{{ service('web')[0].adress }}")))
+
+
+class LineTests(_Case):
+    def test_lines_with_text(self) -> None:
+        """A line with text keeps its end, as in Jinja2's manual."""
+        for source in (
+            "a{% if 1 %} b{% endif %}\nc{% if 0 %} d{% endif %}\ne\n",
+            "a:\n  {% if 1 %}b: 1{% endif %}\n  {# why #}c: {{ 2 }}{# why #}\nd",
+            "{% for n in 1, 2 %}{{ n }}{% endfor %}\nb",
+            "echo {% raw %}${#a} {% if %}{% endraw %}\nb",
+            "{{ '%}\n' }}{% if '%}\n'\n %}{% endif %}\nb",
+            "a {% if 1 -%}\n b {% endif +%}\nc {#- d -#}\ne",
+            "a {\n{%- for n in 1, 2 %}\n  {{ n }};\n{%- endfor %}\n}\n",
+            "{%- for n in 1, 2 %}\n{{ n }}\n{%- endfor %}\nb",
+            "{% for n in 1, 2 %}\n  {{ n }}{% if n > 1 %}!{% else %}?{% endif %}{% endfor %}\nb",
+            "{% for n in 1, 2 %}\n{{ n }}{% else %}none{% endfor %}\nb",
+        ):
+            expected = Environment(keep_trailing_newline=True).from_string(source).render()
+            self.assertEqual(self.render(source), expected)
+            self.assertEqual(self.render(source.replace("\n", "\r\n")), expected.replace("\n", "\r\n"))
+
+    def test_lines_with_only_tags(self) -> None:
+        """A line that writes nothing vanishes whole."""
+        for line in (
+            "  {% if 1 %}{% endif %}",
+            "\t{# a\nb #}",
+            "{% set a =\n1 %}{# c #}",
+            "{% set a %}text{% endset %}",
+            "{% macro m(a=1) %}\ntext{% endmacro %}",
+            "{% if 1 -%}\n{% endif %}",
+            "{% include 'no' ignore missing %}\n{%- set a = 1 %}",
+        ):
+            self.assertEqual(self.render(f"a\n{line}\n  b\n"), "a\n  b\n", line)
+
+    def test_loops_without_more_lines(self) -> None:
+        """Rounds that end their own lines get no further line end, nor do those that are joined by a sign."""
+        self.assertEqual(self.render("{% for n in 1, 2 %}\n{{ n }}\n{% else %}none{% endfor %}"), "1\n2\n")
+        self.assertEqual(self.render("{% for n in 1, 2 %}\n{{ n }}\n{%- endfor %}"), "12")
+        self.assertEqual(self.render("{% for n in 1, 2 -%}\n{{ n }}{% endfor %}"), "12")
+
+    def test_numbers_in_errors(self) -> None:
+        """Errors have the line of the file."""
+        for fault in ("{{ 1 / 0 }}", "{% nothing %}", "{{ ? }}", "{# a"):
+            source = f"a{{% if 1 %}}\r\n{{% endif %}}\r\n{{% include 'no' ignore missing %}}\r\n{fault}"
+            self.assertIn(f"{self.file}:4: ", str(self.assertRaises(CommandError, self.render, source)))
+
+
+class IncludeTests(_Case):
+    def write(self, name: str, source: str, encoding: str = "utf-8") -> Path:
+        path = self.file.parent / name
+        path.parent.mkdir(exist_ok=True)
+        path.write_bytes(source.encode(encoding))
+        return path
+
+    def test_include_import_extends(self) -> None:
+        """Names are relative to the file that has them, and each file is decoded and can call the functions."""
+        self.write("base", "<{% block body %}{% endblock %}>")
+        self.write("macros", "{% macro a() %}{{ key('s/a') }}{% endmacro %}")
+        self.write("parts/one", "{% import '../macros' as m %}{{ m.a() }}{% include 'two' %}")
+        self.write("parts/two", "ü", "utf-16")
+        source = "{% extends 'base' %}{% block body %}{% include 'parts/one' %}{% endblock %}"
+        self.assertEqual(self.render(source), "<1ü>")
+
+    def test_last_line(self) -> None:
+        """A file that is included on a line of its own gives whole lines, with the template's line ends."""
+        for part, expected in (("{{ n }}", "1\r\n"), ("{{ n }}\n", "1\r\n"), ("", "")):
+            self.write("part", part)
+            self.assertEqual(self.render("{% set n = 1 %}\r\n  {% include 'part' %}\r\nb"), f"{expected}b")
+
+    def test_block_on_lines_of_its_own(self) -> None:
+        """It gives whole lines, however the other file writes it."""
+        for block in ("{% block b %}{% endblock %}", "{%block b%}\nold\n{%endblock%}"):
+            self.write("base", f"a\n{block}\nc\n")
+            for body, expected in (("b", "b\n"), ("\nb\n", "b\n"), ("", "")):
+                source = f"{{% extends 'base' %}}\n{{% block b %}}{body}{{% endblock %}}\n"
+                self.assertEqual(self.render(source), f"a\n{expected}c\n")
+
+    def test_errors(self) -> None:
+        """An error names the included file and its line."""
+        for fault in ("{{ 1 / 0 }}", "{% if %}", "{% include 'missing' %}", "{% include 'part' %}"):
+            part = self.write("part", f"\n\n{fault}")
+            self.assertIn(f"{part}:3: ", str(self.assertRaises(CommandError, self.render, "{% include 'part' %}")))
+
+    def test_outside_of_the_directory(self) -> None:
+        """Only a symbolic link leads to a file elsewhere."""
+        outside = self.write("../outside", "text").resolve()
+        for name in ("../outside", "a/../../outside", outside):
+            self.assertRaises(CommandError, self.render, f"{{% include '{name}' %}}")
+        self.file.with_name("link").symlink_to(outside)
+        self.assertEqual(self.render("{% include 'link' %}"), "text")
+
+    def test_until_edited(self) -> None:
+        """A change of a used or a missing file counts once it has rested, also if it came before the wait."""
+        clock = MemoryReactorClock()
+        self.write("used", "")
+        for name in ("used", "missing", self.file.name):
+            self.render("{% include 'used' %}{% include 'missing' ignore missing %}")
+            self.write("other", name)
+            waiting = Deferred.fromCoroutine(self.template.until_edited(clock))
+            clock.pump([1, 1, 1])
+            for source in ("a", "ab"):
+                self.write(name, source)
+                clock.advance(1)
+                self.assertNoResult(waiting)
+            late = Deferred.fromCoroutine(self.template.until_edited(clock))
+            clock.advance(1)
+            self.successResultOf(waiting)
+            self.successResultOf(late)

@@ -1,0 +1,312 @@
+"""What ``tkv service serve`` answers below ``/v1/``. tests/system/cli/test_consul.py compares that with Consul."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import dataclass
+from typing import Any
+
+from twisted.internet.error import ConnectionDone
+from twisted.internet.testing import StringTransport
+from twisted.python.failure import Failure
+
+from tests.support.memorycommands import MemoryCommandCase
+from tests.support.statuses import gone, registered
+from twistedkv.agent.consul.answers import Answers, Kind, Selection, Topic
+from twistedkv.agent.http.catalog import CatalogSite
+from twistedkv.client.discovery import catalog as catalog_module
+from twistedkv.client.discovery.catalog import Catalog
+from twistedkv.client.discovery.instances import Instance
+from twistedkv.client.discovery.statuses import CheckResult, Report, report_key
+from twistedkv.pb.methods import TXN
+from twistedkv.pb.rpc_pb2 import TxnRequest
+
+A = Instance("web", "10.0.0.1:80", ["v2", "Blue"], meta={"zone": "a"})
+B = Instance("web", "10.0.0.2:80", ["v2"], weight=5)
+DB = Instance("db", "10.0.0.1:5432")
+WELL = CheckResult("http", True, "200")
+SICK = CheckResult("disk", False, "full")
+WEB = "health/service/web"
+LISTS = ("catalog/services", "catalog/service/web", WEB, "health/state/any", "health/state/critical")
+
+
+@dataclass
+class Response:
+    status: int
+    fields: dict[str, str]
+    body: bytes
+
+    @property
+    def json(self) -> Any:
+        assert self.status == 200, self.body
+        return json.loads(self.body)
+
+    @property
+    def index(self) -> int:
+        return int(self.fields["x-consul-index"])
+
+
+class ConsulCase(MemoryCommandCase):
+    def setUp(self) -> None:
+        super().setUp()
+        self.change(registered(A, WELL), registered(B))
+        self.catalog = Catalog(self.channel())
+        self.run_now(self.catalog.__aenter__())
+        self.serve(self.catalog)
+
+    def tearDown(self) -> None:
+        self.run_now(self.catalog.__aexit__(None, None, None))
+        super().tearDown()
+
+    def serve(self, catalog: Catalog, datacenter: str = "dc1") -> None:
+        self.site: Any = CatalogSite(catalog, self.cluster.reactor, datacenter)
+        self.site.timeOut = None
+
+    def change(self, *transactions: TxnRequest) -> None:
+        for each in transactions:
+            self.call(TXN, each)
+        self.cluster.advance(0.1)
+
+    def send(self, target: str, method: str = "GET", field: str = "Accept: */*") -> StringTransport:
+        transport = StringTransport()
+        self.connection = self.site.buildProtocol(None)
+        self.connection.makeConnection(transport)
+        self.connection.dataReceived(f"{method} /v1/{target} HTTP/1.0\r\n{field}\r\n\r\n".encode())
+        return transport
+
+    def received(self, transport: StringTransport) -> Response:
+        head, _, body = transport.value().partition(b"\r\n\r\n")
+        self.assertTrue(head, "there is no response")
+        first, *lines = head.decode().lower().split("\r\n")
+        return Response(int(first.split()[1]), dict(line.split(": ", 1) for line in lines), body)
+
+    def get(self, target: str, **options: str) -> Response:
+        return self.received(self.send(target, **options))
+
+    def hosts(self, target: str) -> list[str]:
+        return [each["Service"]["Address"] for each in self.get(target).json]
+
+    def checks(self, host: str) -> list[tuple[str, str]]:
+        """Those of the instance of web on a host, without the node's."""
+        (entry,) = (each for each in self.get(WEB).json if each["Node"]["Node"] == host)
+        return [(each["Status"], each["Output"] or each["Notes"]) for each in entry["Checks"] if each["ServiceID"]]
+
+
+class ListTests(ConsulCase):
+    def test_identities(self) -> None:
+        """Each host is one node, and IDs are unique and the same in another process, for all kinds of addresses."""
+        others = ("10.0.0.1", "10.0.0.1:1", "[fd00::1]:80", "fd00::1:80", "c.example:80")
+        self.change(*(registered(Instance("web", each), WELL, SICK) for each in others), registered(DB))
+        entries = self.get("catalog/service/web").json + self.get("catalog/service/db").json
+        self.assertEqual(len({each["ServiceID"] for each in entries}), 8)
+        self.assertEqual(len({each["ID"] for each in entries}), 5)
+        self.assertIn(("10.0.0.1", 0), [(each["ServiceAddress"], each["ServicePort"]) for each in entries])
+        checks = [(each["Node"], each["CheckID"]) for each in self.get("health/state/any").json]
+        self.assertEqual((len(checks), len(set(checks))), (5 + 3 + 10, 5 + 3 + 10))
+        self.serve(self.catalog)
+        again = self.get("catalog/service/db").json[0]
+        self.assertEqual((again["ID"], again["ServiceID"]), (entries[-1]["ID"], entries[-1]["ServiceID"]))
+
+    def test_comma_and_underscore(self) -> None:
+        """A tag with a comma stays one tag."""
+        self.change(registered(Instance("my_shop", "10.0.0.3:80", ["a,b"])))
+        self.assertEqual(self.get("catalog/services").json["my_shop"], ["a,b"])
+        self.assertEqual([self.hosts(f"health/service/my_shop?tag={tag}") for tag in ("a,b", "a")], [["10.0.0.3"], []])
+
+    def test_states(self) -> None:
+        """Sick and disabled instances are critical. Those that leave, or have only a maintenance, are not there."""
+        self.change(registered(A, WELL, SICK), registered(B, WELL, maintenance="new disk"))
+        self.assertEqual(self.checks(A.host), [("passing", "200"), ("critical", "full")])
+        self.assertEqual(self.checks(B.host), [("critical", "new disk"), ("passing", "200")])
+        self.assertEqual(self.hosts(f"{WEB}?passing"), [])
+        self.change(registered(A, WELL, is_leaving=True), gone(B))
+        self.assertEqual([self.get(each).json for each in LISTS], [{}, [], [], [], []])
+
+    def test_checks_agree_with_the_state(self) -> None:
+        """Each instance has a check, and a report that lags behind services/ does not decide its health."""
+        self.assertEqual([status for status, _ in self.checks(B.host)], ["passing"])
+        self.put(report_key(B).decode(), Report(B, (SICK,)).encoded())
+        self.delete(A.key.decode())
+        self.change()
+        self.assertEqual([status for status, _ in self.checks(A.host) + self.checks(B.host)], ["critical", "passing"])
+
+    def test_output_that_is_not_unicode(self) -> None:
+        """One instance cannot make the lists fail."""
+        self.change(registered(A, CheckResult("\ud800", False, "a\udcffb"), maintenance="\ud800"))
+        self.assertEqual(self.checks(A.host), [("critical", "?"), ("critical", "a?b")])
+
+    def test_near(self) -> None:
+        """The instances on the node come first."""
+        self.change(registered(Instance("web", "127.0.0.1:80")))
+        self.assertEqual(self.hosts(f"{WEB}?near=10.0.0.2"), ["10.0.0.2", "10.0.0.1", "127.0.0.1"])
+        self.assertEqual(self.hosts(f"{WEB}?near=unknown"), self.hosts(WEB))
+        self.change(gone(A), gone(B), registered(Instance("web", "1.example:80")))
+        self.assertEqual(self.hosts(f"{WEB}?near=_agent"), ["127.0.0.1", "1.example"])
+
+    def test_harmless_parameters(self) -> None:
+        """What clients send by default, and values that select nothing, leave the answer as it is."""
+        for text in ("stale=&wait=60000ms&index=0", "dc=DC1&token=", "token=secret", "passing=false", "cached=",
+                     "consistent=", "filter=&ns=default&partition=default&peer=", "pretty", "unknown=1"):  # fmt: skip
+            self.assertEqual(self.get(f"{WEB}?{text}", field="X-Consul-Token: a").json, self.get(WEB).json, text)
+        self.assertIn(b"\n ", self.get(f"{WEB}?pretty").body)
+
+    def test_refused_parameters(self) -> None:
+        """A parameter that cannot be honoured is named."""
+        for text in ("node-meta=a:b", "ns=a", "partition=a", "peer=a", "sameness-group=a", "connect=true", "index=-1",
+                     "wait=5", "passing=yes", "max_stale=x", "stale&consistent", "filter=a"):  # fmt: skip
+            response = self.get(f"{WEB}?{text}")
+            self.assertEqual(response.status, 400, text)
+            self.assertIn(text.replace("&", "=").partition("=")[0].encode(), response.body)
+
+    def test_other_requests(self) -> None:
+        """None gets a 404, which means "no such key"."""
+        for target in ("kv/a?recurse", "catalog/nodes", "health/connect/web", "status", "", "%ff"):
+            self.assertEqual([self.get(target, method=each).status for each in ("GET", "PUT")], [501, 501], target)
+        self.assertEqual([self.get(each, method="PUT").status for each in (WEB, "agent/self")], [405, 405])
+        self.assertEqual([self.get(each).status for each in ("health/service/", "health/state/sick")], [400, 400])
+
+    def test_status(self) -> None:
+        """The address at which it was asked is the leader and the only peer. Without a cluster, there is no leader."""
+        own = StringTransport().getHost()
+        address = f"{own.host}:{own.port}"
+        self.assertEqual([self.get(f"status/{each}").json for each in ("leader", "peers")], [address, [address]])
+        self.assertEqual(self.get("status/leader?dc=other").status, 500)
+        self.assertEqual(self.get("status/leader", method="PUT").status, 405)
+        self.serve(Catalog(self.channel()))
+        self.assertEqual([self.get(f"status/{each}").json for each in ("leader", "peers")], ["", [address]])
+
+    def test_datacenter(self) -> None:
+        """Only its own one is answered."""
+        self.serve(self.catalog, "Paris")
+        self.assertEqual(self.get("agent/self").json["Config"]["Datacenter"], "paris")
+        self.assertEqual(self.get(f"{WEB}?dc=paris").json[0]["Node"]["Datacenter"], "paris")
+        self.assertEqual(self.get(f"{WEB}?dc=dc1").status, 500)
+
+    def test_before_the_first_read(self) -> None:
+        """No list is empty for that reason."""
+        self.serve(Catalog(self.channel()))
+        self.assertEqual({self.get(f"{each}?stale").status for each in LISTS}, {503})
+
+    def test_outage(self) -> None:
+        """The last state is served with its age, except to clients that have asked for a fresh one."""
+        waiting = self.send(f"{WEB}?consistent&wait=50s&index={self.get(WEB).index}")
+        self.cluster.stop(1)
+        self.cluster.advance(60)
+        self.assertEqual(self.received(waiting).status, 500)
+        for text, field, status in (
+            ("", "", 200),
+            ("stale", "", 200),
+            ("consistent", "", 500),
+            ("stale&max_stale=10s", "", 500),
+            ("stale&max_stale=2m", "", 200),
+            ("cached", "", 200),
+            ("cached", "max-age=10", 500),
+            ("cached", "max-age=10, stale-if-error=120", 200),
+        ):
+            self.assertEqual(self.get(f"{WEB}?{text}", field=f"Cache-Control: {field}").status, status, (text, field))
+        response = self.get(f"{WEB}?cached")
+        self.assertEqual((len(response.json), response.fields["x-consul-knownleader"]), (2, "false"))
+        self.assertApproximates(int(response.fields["x-consul-lastcontact"]), 60_000, 2000)
+        self.assertApproximates(int(response.fields["age"]), 60, 2)
+
+    def test_age_after_a_quiet_time(self) -> None:
+        """It counts from the start of the outage, not from the last request."""
+        self.cluster.advance(40)
+        self.cluster.stop(1)
+        self.cluster.advance(5)
+        response = self.get(f"{WEB}?stale&max_stale=10s")
+        self.assertEqual(response.status, 200)
+        self.assertIn(int(response.fields["x-consul-lastcontact"]), range(5000, 6500))
+
+    def test_encoded_once(self) -> None:
+        """Clients share a body, and a change encodes only its own instance again."""
+        lists, web, selection = Answers(self.catalog, "dc1"), Topic(Kind.HEALTH, "web"), Selection(only_passing=True)
+        before = lists.get(web)
+        self.change(registered(DB))
+        self.assertIs(lists.get(web).body(selection), before.body(selection))
+        self.change(registered(A, SICK))
+        self.assertEqual([a is b for a, b in zip(lists.get(web).parts, before.parts, strict=True)], [False, True])
+
+
+class BlockingTests(ConsulCase):
+    def woken_by(self, *transactions: TxnRequest) -> list[str]:
+        """The lists whose blocking queries end. Their indexes must grow, and the others must stay."""
+        before = {each: self.get(each).index for each in LISTS}
+        waiting = {each: self.send(f"{each}?index={before[each]}") for each in LISTS}
+        self.change(*transactions)
+        woken = [each for each in LISTS if waiting[each].value()]
+        for each in LISTS:
+            self.assertGreater(before[each], 0)
+            if each in woken:
+                self.assertGreater(self.received(waiting[each]).index, before[each], each)
+            else:
+                self.assertEqual(self.get(each).index, before[each], each)
+        return woken
+
+    def test_only_changes_of_the_list_count(self) -> None:
+        """That also holds while a service has no instances, and when it goes and comes back."""
+        services, catalog, health, anything, critical = LISTS
+        self.assertEqual(self.woken_by(registered(DB)), [services, anything])
+        self.assertEqual(self.woken_by(registered(A, SICK)), [health, anything, critical])
+        self.assertEqual(self.woken_by(gone(B)), [catalog, health, anything])
+        self.assertEqual(self.woken_by(gone(A)), list(LISTS))
+        self.assertEqual(self.woken_by(gone(DB)), [services, anything])
+        self.assertEqual(self.woken_by(registered(A)), [services, catalog, health, anything])
+        self.cluster.advance(330)
+
+    def test_forgotten_services(self) -> None:
+        """The index of a service does not go back when its end is no longer remembered."""
+        self.patch(catalog_module, "MAX_EMPTY_SERVICES", 1)
+        indexes = []
+        for transaction in (registered(DB), gone(A), gone(B), gone(DB)):
+            self.change(transaction)
+            self.get("catalog/services")
+            indexes.append(self.get(WEB).index)
+        self.assertEqual(indexes, sorted(indexes))
+
+    def test_gone_before_a_restart(self) -> None:
+        """The index of a service does not go back when a new process has never seen the service."""
+        index = self.get(WEB).index
+        self.change(registered(DB), gone(A), gone(B))
+        catalog = Catalog(self.channel())
+        self.run_now(catalog.__aenter__())
+        self.serve(catalog)
+        self.assertGreater(self.get(f"{WEB}?index={index}").index, index)
+        self.run_now(catalog.__aexit__(None, None, None))
+
+    def test_wait(self) -> None:
+        """The default is five minutes and the maximum ten. Up to a sixteenth is added by chance."""
+        index = self.get(WEB).index
+        for text, wait_s in (("&wait=16s", 16), ("", 300), ("&wait=0s", 300), ("&wait=1h", 600)):
+            clients = [self.send(f"{WEB}?index={index}{text}") for _ in range(40)]
+            counts = []
+            for step_s in (wait_s - 0.01, wait_s / 32, wait_s / 32 + 0.02):
+                self.cluster.advance(step_s)
+                counts.append(sum(bool(each.value()) for each in clients))
+            self.assertTrue(0 == counts[0] < counts[1] < counts[2] == 40, (text, counts))
+            self.assertEqual(self.received(clients[0]).index, index)
+
+    def test_index_of_another_process(self) -> None:
+        """It is answered at once, whether it is lower or higher, or was reached with as many changes."""
+        index = self.get(WEB).index
+        for other in (1, index + 1, 2**64 - 1):
+            self.assertEqual(self.get(f"{WEB}?index={other}").index, index)
+        latest_index = self.catalog.latest_index
+        self.change(gone(B))
+        self.patch(Catalog, "latest_index", latest_index)  # as after a restore
+        self.serve(self.catalog)
+        self.assertEqual(self.hosts(f"{WEB}?index={index}"), [A.host])
+
+    def test_clients_share_a_watch(self) -> None:
+        """It serves those that stay, and ends when the last one has left."""
+        watches = []
+        when_changed = self.catalog.when_changed
+        self.patch(self.catalog, "when_changed", lambda name: watches.append(when_changed(name)) or watches[-1])
+        target = f"{WEB}?index={self.get(WEB).index}"
+        staying, leaving = self.send(target), self.send(target)
+        self.connection.connectionLost(Failure(ConnectionDone()))
+        self.change(gone(A))
+        self.assertEqual((len(self.received(staying).json), leaving.value(), len(watches)), (1, b"", 1))
+        self.send(f"{WEB}?index={self.get(WEB).index}")
+        self.connection.connectionLost(Failure(ConnectionDone()))
+        self.assertEqual([each.called for each in watches], [True, True])

@@ -1,0 +1,191 @@
+"""The lists of Consul's API, each encoded once for each of its changes, and their indexes.
+
+The upper bits of an index are the index of the catalog, so an index grows. The lower bits are a checksum of the
+list. Another process, or this one before a restart, may have reached the same count with another list; without the
+checksum, its clients would take their outdated list for the current one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from enum import Enum, auto
+from typing import Final, assert_never
+from zlib import crc32
+
+import orjson
+
+from twistedkv.agent.consul.records import Part, Record, is_shown, node_in_state
+from twistedkv.client.discovery.catalog import Catalog
+from twistedkv.client.discovery.statuses import Status
+
+MAX_SELECTIONS: Final = 16  # of one list
+
+_CHECKSUMS: Final = 1 << 20  # JavaScript's numbers hold such an index for eight billion revisions
+
+
+class Kind(Enum):
+    """The lists."""
+
+    SERVICES = auto()
+    CATALOG = auto()  # this and the next one are about one service
+    HEALTH = auto()
+    ALL_CHECKS = auto()
+    PASSING_CHECKS = auto()
+    CRITICAL_CHECKS = auto()
+    NO_CHECKS = auto()  # of states that no check has here, such as "warning"
+
+
+@dataclass(frozen=True, slots=True)
+class Topic:
+    """One list, which has one index."""
+
+    kind: Kind
+    service: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class Selection:
+    """Which elements of a list a client wants, and in which form."""
+
+    tags: frozenset[str] = frozenset()
+    only_passing: bool = False
+    first_hosts: frozenset[str] = frozenset()
+    is_pretty: bool = False
+
+
+class Answer:
+    """One state of a list."""
+
+    def __init__(self, kind: Kind, parts: Sequence[Part], count: int) -> None:
+        self.parts = parts
+        self._frame = b"{%b}" if kind is Kind.SERVICES else b"[%b]"
+        whole = self._encoded(parts)
+        self._bodies = {Selection(): whole}
+        self.index = count * _CHECKSUMS + crc32(whole) % _CHECKSUMS
+
+    def body(self, selection: Selection) -> bytes:
+        """The JSON of the selected elements."""
+        if selection not in self._bodies:
+            if len(self._bodies) >= MAX_SELECTIONS:
+                del self._bodies[next(iter(self._bodies))]
+            parts = [each for each in self.parts if selection.tags <= each.tags]
+            if selection.only_passing:
+                parts = [each for each in parts if each.is_passing]
+            parts.sort(key=lambda each: each.host not in selection.first_hosts)
+            body = self._encoded(parts)
+            self._bodies[selection] = indented(body) if selection.is_pretty else body
+        return self._bodies[selection]
+
+    def _encoded(self, parts: Sequence[Part]) -> bytes:
+        return self._frame % b",".join([each.encoded for each in parts])
+
+
+def indented(body: bytes) -> bytes:
+    """JSON for people."""
+    return orjson.dumps(orjson.loads(body), option=orjson.OPT_INDENT_2 | orjson.OPT_APPEND_NEWLINE)
+
+
+class _Service:
+    """One state of a service. It shares the records of unchanged instances with the previous state."""
+
+    def __init__(self, name: str, statuses: Sequence[Status], records: dict[str, Record]) -> None:
+        self.statuses = statuses
+        self.records = records  # by address
+        tags = sorted({tag for each in records.values() for tag in each.status.instance.tags})
+        self.in_services = Part(orjson.dumps(name) + b":" + orjson.dumps(tags))
+        self._checks: dict[Kind, list[Part]] = {}
+
+    def checks(self, kind: Kind) -> list[Part]:
+        """The checks of its instances that belong in a list."""
+        if kind not in self._checks:
+            checks = [check for record in self.records.values() for check in record.in_state]
+            is_passing = kind is Kind.PASSING_CHECKS
+            self._checks[kind] = [each for each in checks if kind is Kind.ALL_CHECKS or each.is_passing == is_passing]
+        return self._checks[kind]
+
+
+@dataclass(slots=True)
+class _Kept:
+    answer: Answer
+    checked_count: int  # the count at which the answer was last known to be current
+
+
+class Answers:
+    """The current answer for each topic. It does no work for a change until somebody asks."""
+
+    def __init__(self, catalog: Catalog, datacenter: str) -> None:
+        self._catalog = catalog
+        self._datacenter = datacenter
+        self._count = 0  # the latest index of the catalog that was seen
+        self._first_count = 0  # for unknown services, so that a restart does not lower the index of one that has gone
+        self._names: Sequence[str] = ()
+        self._services: dict[str, _Service] = {}
+        self._nodes: dict[str, Part] = {}  # by host
+        self._kept: dict[Topic, _Kept] = {}
+
+    def get(self, topic: Topic) -> Answer:
+        """The answer. Its index is above 0, and grows when its list changes."""
+        self._catch_up()
+        if topic.service and not self._catalog.statuses(topic.service):  # clients choose the names, so keep nothing
+            return Answer(topic.kind, (), max(self._catalog.index(topic.service), self._first_count))
+        kept = self._kept.get(topic)
+        if kept is None:
+            kept = self._kept[topic] = _Kept(Answer(topic.kind, self._parts(topic), self._count), self._count)
+        elif kept.checked_count != self._count:
+            parts = self._parts(topic)
+            if parts != kept.answer.parts:
+                kept.answer = Answer(topic.kind, parts, self._count)
+            kept.checked_count = self._count
+        return kept.answer
+
+    def _catch_up(self) -> None:
+        if self._count == self._catalog.latest_index:
+            return
+        self._count = self._catalog.latest_index
+        self._first_count = self._first_count or self._count
+        self._names = self._catalog.names()
+        for name in self._services.keys() - self._names:
+            del self._services[name]
+            for kind in (Kind.CATALOG, Kind.HEALTH):
+                self._kept.pop(Topic(kind, name), None)
+
+    def _parts(self, topic: Topic) -> list[Part]:
+        match topic.kind:
+            case Kind.SERVICES:
+                return [each.in_services for each in map(self._service, self._names) if each.records]
+            case Kind.CATALOG:
+                return [each.in_catalog for each in self._service(topic.service).records.values()]
+            case Kind.HEALTH:
+                return [each.in_health for each in self._service(topic.service).records.values()]
+            case Kind.ALL_CHECKS | Kind.PASSING_CHECKS:
+                return self._node_checks() + self._checks(topic.kind)
+            case Kind.CRITICAL_CHECKS:
+                return self._checks(topic.kind)
+            case Kind.NO_CHECKS:
+                return []
+            case _:
+                assert_never(topic.kind)
+
+    def _checks(self, kind: Kind) -> list[Part]:
+        return [check for name in self._names for check in self._service(name).checks(kind)]
+
+    def _node_checks(self) -> list[Part]:
+        hosts = sorted({check.host for check in self._checks(Kind.ALL_CHECKS)})
+        self._nodes = {host: self._nodes.get(host) or node_in_state(host) for host in hosts}
+        return list(self._nodes.values())
+
+    def _service(self, name: str) -> _Service:
+        statuses = self._catalog.statuses(name)
+        service = self._services.get(name)
+        if service is None or service.statuses is not statuses:
+            before = service.records if service else {}
+            records = {each.instance.address: self._record(each, before) for each in statuses if is_shown(each)}
+            service = self._services[name] = _Service(name, statuses, records)
+        return service
+
+    def _record(self, status: Status, records: dict[str, Record]) -> Record:
+        before = records.get(status.instance.address)
+        if before is not None and before.status == status:
+            return before
+        return Record(status, self._datacenter, self._count, before)

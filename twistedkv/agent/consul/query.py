@@ -1,0 +1,123 @@
+"""What a request to Consul's API asks for.
+
+A parameter that would change Consul's answer either works or is refused. Tokens are ignored, as they are by a Consul
+without ACLs, and so are parameters that Consul does not know.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from http import HTTPStatus
+from typing import Final
+from urllib.parse import parse_qs
+
+from twistedkv.agent.http.blocking import MAX_WAIT_S
+from twistedkv.gocompat.durations import parse_duration_s
+
+DEFAULT_WAIT_S: Final = 300.0  # as in Consul
+
+_TRUE: Final = ("", "1", "t", "T", "true", "TRUE", "True")  # a bare flag, and those of Go's strconv.ParseBool
+_FALSE: Final = ("0", "f", "F", "false", "FALSE", "False")
+
+_Parameters = Mapping[str, Sequence[str]]
+
+
+@dataclass(frozen=True, slots=True)
+class _Unsupported:
+    advice: str
+    harmless: Sequence[str] = ("",)  # values that select nothing else than no value does
+
+
+_UNSUPPORTED: Final = {
+    "filter": _Unsupported("select instances with tag and passing"),
+    "node-meta": _Unsupported("nodes have no metadata, so select instances with tag"),
+    "ns": _Unsupported("there are no namespaces", ("", "default")),
+    "partition": _Unsupported("there are no partitions", ("", "default")),
+    "peer": _Unsupported("there are no peered clusters"),
+    "sameness-group": _Unsupported("there are no partitions or peered clusters"),
+    "connect": _Unsupported("there is no service mesh", _FALSE),
+    "ingress": _Unsupported("there is no service mesh", _FALSE),
+}
+
+
+class Refusal(Exception):
+    """An error for the client. Its status is never 404, which Consul's clients take for an empty result."""
+
+    def __init__(self, message: str, status: HTTPStatus = HTTPStatus.BAD_REQUEST) -> None:
+        super().__init__(message)
+        self.status = status
+
+
+@dataclass(frozen=True, slots=True)
+class Query:
+    """The parameters of a request.
+
+    Attributes:
+        index: that of the answer which the client has; 0 if it has none.
+        tags: in lower case, because Consul ignores their case. An instance must have all.
+        near: the name of a node, ``_agent`` or ``_ip``.
+        max_age_s: how long the cluster may have been out of reach; None if any answer is better than an error.
+    """
+
+    index: int
+    wait_s: float
+    tags: frozenset[str]
+    only_passing: bool
+    near: str
+    datacenter: str
+    max_age_s: float | None
+    is_cached: bool
+    is_pretty: bool
+
+    @classmethod
+    def parse(cls, text: str, cache_control: str) -> Query:
+        """Parse what follows the ``?`` of a URL, and the header field ``Cache-Control``. Raises Refusal."""
+        parameters = parse_qs(text, keep_blank_values=True)  # Twisted's request.args lacks bare flags such as ?passing
+        for name, unsupported in _UNSUPPORTED.items():
+            if any(value not in unsupported.harmless for value in parameters.get(name, ())):
+                raise Refusal(f"twistedkv does not support the parameter {name}: {unsupported.advice}")
+        index = _first(parameters, "index") or "0"
+        if not re.fullmatch(r"[0-9]{1,20}", index):
+            raise Refusal("Invalid index: use the X-Consul-Index of an earlier response")
+        passing = _first(parameters, "passing", "false")
+        if passing not in _TRUE + _FALSE:
+            raise Refusal("Invalid value for ?passing: use true or false")
+        return cls(
+            index=int(index),
+            wait_s=min(_duration_s(parameters, "wait") or DEFAULT_WAIT_S, MAX_WAIT_S),
+            tags=frozenset(tag.lower() for tag in parameters.get("tag", ())),
+            only_passing=passing in _TRUE,
+            near=_first(parameters, "near").lower(),
+            datacenter=(_first(parameters, "dc") or _first(parameters, "datacenter")).lower(),
+            max_age_s=_max_age_s(parameters, cache_control),
+            is_cached="cached" in parameters,
+            is_pretty="pretty" in parameters,
+        )
+
+
+def _first(parameters: _Parameters, name: str, default: str = "") -> str:
+    return next(iter(parameters.get(name, ())), default)
+
+
+def _duration_s(parameters: _Parameters, name: str) -> float:
+    try:
+        return parse_duration_s(_first(parameters, name) or "0")
+    except ValueError:
+        raise Refusal(f"Invalid value for ?{name}: use a duration such as 30s") from None
+
+
+def _max_age_s(parameters: _Parameters, cache_control: str) -> float | None:
+    if "consistent" in parameters:
+        for other in ("stale", "cached"):
+            if other in parameters:
+                raise Refusal(f"?{other} and ?consistent contradict each other: use one of them")
+    if "consistent" in parameters or "leader" in parameters:
+        return 0.0
+    if "cached" in parameters:
+        directives = cache_control.lower()
+        ages_s = re.findall(r"\b(?:max-age|stale-if-error)=([0-9]{1,20})", directives)
+        if "max-age" in directives or "must-revalidate" in directives:
+            return max(map(float, ages_s), default=0.0)
+    return _duration_s(parameters, "max_stale") or None

@@ -1,0 +1,192 @@
+"""``/v1/``: the paths, header fields and refusals of Consul's API."""
+
+from __future__ import annotations
+
+import re
+import socket
+from collections.abc import Sequence
+from contextlib import suppress
+from functools import cached_property
+from http import HTTPStatus
+from random import Random
+from typing import Any, Final
+
+import click
+import ifaddr
+import orjson
+from twisted.internet.interfaces import IReactorTime
+from twisted.web.resource import Resource
+from twisted.web.server import Request
+
+from twistedkv.agent.consul.answers import Answers, Kind, Selection, Topic, indented
+from twistedkv.agent.consul.query import Query, Refusal
+from twistedkv.agent.consul.records import agent
+from twistedkv.agent.http.blocking import BlockingQueries
+from twistedkv.agent.http.replies import reply
+from twistedkv.client.discovery.catalog import Catalog
+
+DEFAULT_DATACENTER: Final = "dc1"
+
+_JITTER: Final = 1 / 16  # as in Consul, so that clients that began together do not come back together
+_SERVICE_LISTS: Final = {"catalog": Kind.CATALOG, "health": Kind.HEALTH}
+_STATES: Final = {
+    "any": Kind.ALL_CHECKS,
+    "passing": Kind.PASSING_CHECKS,
+    "critical": Kind.CRITICAL_CHECKS,
+    "warning": Kind.NO_CHECKS,
+    "maintenance": Kind.NO_CHECKS,  # in Consul, too, the check of a maintenance is critical
+    "unknown": Kind.NO_CHECKS,
+}
+_AGENT, _LEADER, _PEERS = ["agent", "self"], ["status", "leader"], ["status", "peers"]
+_ONLY_THESE: Final = (
+    "This is twistedkv. Of Consul's API it answers only GET of /v1/agent/self, /v1/status/leader, /v1/status/peers, "
+    "/v1/catalog/services, /v1/catalog/service/NAME, /v1/health/service/NAME and /v1/health/state/STATE. "
+    "Use tkv to register services and for keys and locks."
+)
+
+
+def _datacenter(_: click.Context, __: click.Parameter, name: str) -> str:
+    if not re.fullmatch(r"[A-Za-z0-9_-]+", name):
+        raise click.BadParameter(f"{name!r} cannot be a datacenter; use letters, digits, _ and -")
+    return name
+
+
+datacenter_option = click.option(
+    "--datacenter",
+    metavar="NAME",
+    default=DEFAULT_DATACENTER,
+    show_default=True,
+    callback=_datacenter,
+    help="The datacenter that Consul's clients see.",
+)
+
+
+class ConsulAPI(Resource):
+    """Answers requests whose path begins with ``/v1``, from memory."""
+
+    isLeaf = True
+
+    def __init__(self, catalog: Catalog, clock: IReactorTime, datacenter: str = DEFAULT_DATACENTER) -> None:
+        super().__init__()
+        self._catalog = catalog
+        self._clock = clock
+        self._datacenter = datacenter.lower()
+        self._answers = Answers(catalog, self._datacenter)
+        self._queries = BlockingQueries[Topic](catalog, clock, lambda topic: self._answers.get(topic).index)
+        self._random = Random()
+        self._node_name = socket.gethostname().lower()
+
+    def render(self, request: Request) -> int:
+        return reply(request, self._clock, self._respond)
+
+    async def _respond(self, request: Request) -> bytes:
+        try:
+            body = await self._body(request)
+        except Refusal as refusal:
+            request.setResponseCode(refusal.status)
+            request.setHeader(b"Content-Type", b"text/plain; charset=utf-8")
+            return f"{refusal}\n".encode()
+        request.setHeader(b"Content-Type", b"application/json")
+        request.setHeader(b"X-Consul-Default-Acl-Policy", b"allow")
+        return body
+
+    async def _body(self, request: Request) -> bytes:
+        _version, *path = (each.decode(errors="replace") for each in request.postpath or () if each)
+        topic = None if path in (_AGENT, _LEADER, _PEERS) else _topic(path)
+        if request.method not in (b"GET", b"HEAD"):
+            request.setHeader(b"Allow", b"GET, HEAD")
+            raise Refusal(_ONLY_THESE, HTTPStatus.METHOD_NOT_ALLOWED)
+        _, _, parameters = request.uri.decode(errors="replace").partition("?")
+        query = Query.parse(parameters, (request.getHeader(b"Cache-Control") or b"").decode("latin-1"))
+        if topic is not None:
+            return await self._list(request, topic, query)
+        body = agent(self._node_name, self._datacenter) if path == _AGENT else self._status(request, path, query)
+        return indented(body) if query.is_pretty else body
+
+    def _status(self, request: Request, path: Sequence[str], query: Query) -> bytes:
+        """This process is the only server that the client knows. As in Consul, the leader is "" during an outage."""
+        self._check_datacenter(query)
+        own: Any = request.getHost()
+        address = f"[{own.host}]:{own.port}" if ":" in own.host else f"{own.host}:{own.port}"
+        if path == _PEERS:
+            return orjson.dumps([address])
+        return orjson.dumps(address if self._catalog.is_loaded and self._catalog.is_current else "")
+
+    def _check_datacenter(self, query: Query) -> None:
+        if query.datacenter not in ("", self._datacenter):
+            advice = f"this one is {self._datacenter}; to rename it, start tkv service serve with --datacenter"
+            raise Refusal(f"No path to datacenter: {advice}", HTTPStatus.INTERNAL_SERVER_ERROR)
+
+    async def _list(self, request: Request, topic: Topic, query: Query) -> bytes:
+        self._check_datacenter(query)
+        if not self._catalog.is_loaded:  # an empty list would make the client forget what it knows
+            raise Refusal("No cluster leader: the services have not been read yet", HTTPStatus.SERVICE_UNAVAILABLE)
+        self._checked_age_s(query)
+        # Unlike Consul, this does not wait for a higher index than the list has: that is from another process.
+        if query.index == self._answers.get(topic).index:
+            await self._queries.until_changed(topic, query.wait_s * (1 + _JITTER * self._random.random()))
+        age_s = self._checked_age_s(query)
+        answer = self._answers.get(topic)
+        fields = {
+            "X-Consul-Index": str(answer.index),
+            "X-Consul-KnownLeader": "true" if self._catalog.is_current else "false",
+            "X-Consul-LastContact": str(round(age_s * 1000)),
+            "X-Consul-Effective-Consistency": "stale",  # no answer is confirmed by the leader
+            "X-Consul-Query-Backend": "blocking-query",
+        }
+        if query.is_cached:
+            fields |= {"X-Cache": "HIT", "Age": str(int(age_s))}
+        for name, value in fields.items():
+            request.setHeader(name, value)
+        return answer.body(self._selection(topic, query))
+
+    def _checked_age_s(self, query: Query) -> float:
+        """How long the catalog has not followed the cluster. Raises Refusal if that is too long."""
+        if self._catalog.is_current:
+            return 0.0
+        age_s = max(self._catalog.age_s, 0.001)
+        if query.max_age_s is not None and age_s > query.max_age_s:
+            reason = "the cluster cannot be reached; allow stale answers to get the last known state"
+            raise Refusal(f"No cluster leader: {reason}", HTTPStatus.INTERNAL_SERVER_ERROR)
+        return age_s
+
+    def _selection(self, topic: Topic, query: Query) -> Selection:
+        """As in Consul, each parameter applies only to some lists."""
+        return Selection(
+            tags=query.tags if topic.service else frozenset(),
+            only_passing=query.only_passing and topic.kind is Kind.HEALTH,
+            first_hosts=self._hosts_near(query.near),
+            is_pretty=query.is_pretty,
+        )
+
+    def _hosts_near(self, node: str) -> frozenset[str]:
+        """No round-trip times are known, so only the node itself is nearer than others."""
+        if node in ("_agent", "_ip", self._node_name):
+            return self._own_hosts
+        return frozenset([node] if node else [])
+
+    @cached_property
+    def _own_hosts(self) -> frozenset[str]:
+        hosts = {self._node_name, "localhost"}
+        with suppress(OSError):  # a sandbox may forbid the question
+            for adapter in ifaddr.get_adapters():
+                for each in adapter.ips:
+                    address, *_scope = (each.ip,) if isinstance(each.ip, str) else each.ip
+                    hosts.add(address)
+        return frozenset(hosts)
+
+
+def _topic(path: Sequence[str]) -> Topic:
+    """The list at a path below ``/v1/``. Raises Refusal."""
+    match path:
+        case ["catalog", "services"]:
+            return Topic(Kind.SERVICES)
+        case [api, "service", name] if api in _SERVICE_LISTS:
+            return Topic(_SERVICE_LISTS[api], name.lower())
+        case [api, "service"] if api in _SERVICE_LISTS:
+            raise Refusal("Missing service name")
+        case ["health", "state", state] if state.lower() in _STATES:
+            return Topic(_STATES[state.lower()])
+        case ["health", "state", *_]:
+            raise Refusal("Missing or unknown check state: use any, passing, warning or critical")
+    raise Refusal(_ONLY_THESE, HTTPStatus.NOT_IMPLEMENTED)

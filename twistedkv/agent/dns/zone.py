@@ -1,0 +1,257 @@
+"""What the names in the domain stand for.
+
+==========================================  =======================================================
+``web.DOMAIN``, ``_web._tcp.DOMAIN``        the passing instances of a service
+``TAG.web.DOMAIN``, ``_web._TAG.DOMAIN``    those with a tag, in any case
+``10-0-0-5.web.DOMAIN``                     one address, as the target of SRV records
+==========================================  =======================================================
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, field
+from functools import cached_property, lru_cache
+from hashlib import blake2b
+from ipaddress import ip_address
+from itertools import accumulate
+from typing import Final
+
+from twisted.names import dns
+
+from twistedkv.agent.dns import wire
+from twistedkv.agent.dns.hosts import Hosts
+from twistedkv.agent.dns.wire import Address, Answer, Target
+from twistedkv.client.discovery.catalog import Catalog
+from twistedkv.client.discovery.instances import Instance
+from twistedkv.client.discovery.statuses import Status, passing
+
+MAX_NESTED_NAMES: Final = 16  # in the domain, that one answer follows
+MAX_INDEXED_SERVICES: Final = 1000
+
+_SOA_NUMBERS: Final = struct.pack("!5I", 1, 3600, 600, 86_400, wire.TTL_S)
+_ADDRESS_TYPES: Final = (dns.A, dns.AAAA, dns.CNAME, dns.ALL_RECORDS)
+
+
+@dataclass(frozen=True, slots=True)
+class Name:
+    """A name in the domain, in lower case.
+
+    Attributes:
+        service: empty for the domain itself.
+        prefix: a tag, or the label of an instance; may be empty.
+        is_srv_style: whether it has the form ``_web._tcp`` of RFC 2782.
+    """
+
+    text: bytes
+    service: str
+    prefix: bytes = b""
+    is_srv_style: bool = False
+
+
+@dataclass(slots=True)
+class Trail:
+    """The host names of instances that have gone into an answer, so that it depends on more than its service."""
+
+    outside: set[str] = field(default_factory=set)
+    inside: dict[str, Sequence[Address]] = field(default_factory=dict)
+
+
+class _Service:
+    """One state of a service, with its instances in the order of :func:`_rank`.
+
+    HAProxy asks for the name of each target, so finding one must not take longer in a large service.
+    """
+
+    def __init__(self, statuses: Sequence[Status]) -> None:
+        self.statuses = statuses
+
+    @cached_property
+    def instances(self) -> Sequence[Instance]:
+        """The passing ones."""
+        return sorted(passing(self.statuses), key=_rank)
+
+    @cached_property
+    def by_tag(self) -> dict[bytes, list[Instance]]:
+        """The passing ones."""
+        found: dict[bytes, list[Instance]] = {}
+        for instance in self.instances:
+            for tag in set(_tags(instance)):
+                found.setdefault(tag, []).append(instance)
+        return found
+
+    @cached_property
+    def by_label(self) -> dict[bytes, Instance]:
+        """One registered instance for each IP address."""
+        return {_label(each.instance.host): each.instance for each in self.statuses if each.is_registered}
+
+    @cached_property
+    def tag_endings(self) -> set[bytes]:
+        """What follows any dot in a tag."""
+        labels_of_tags = (tag.split(b".") for tag in self.by_tag)
+        return {b".".join(labels[start:]) for labels in labels_of_tags for start in range(1, len(labels))}
+
+
+class Zone:
+    """Makes answers from a catalog.
+
+    Args:
+        domain: in lower case, without a final dot.
+    """
+
+    def __init__(self, catalog: Catalog, domain: str, hosts: Hosts) -> None:
+        self._catalog = catalog
+        self._domain = domain.encode()
+        self._hosts = hosts
+        self._services: dict[str, _Service] = {}  # oldest first
+
+    def parse(self, text: bytes) -> Name | None:
+        """The parts of a name in lower case; None if it is outside of the domain."""
+        if text == self._domain:
+            return Name(text, "")
+        if not text.endswith(b"." + self._domain):
+            return None
+        prefix, _, last = text[: -len(self._domain) - 1].rpartition(b".")
+        if prefix and last.startswith(b"_") and (prefix.startswith(b"_") or last == b"_tcp") and b"." not in prefix:
+            tag = b"" if last == b"_tcp" else last.removeprefix(b"_")
+            return Name(text, prefix.removeprefix(b"_").decode("latin-1"), tag, is_srv_style=True)
+        return Name(text, last.decode("latin-1"), prefix)
+
+    def answer(self, name: Name, kind: int, trail: Trail) -> Answer:
+        """The answer, with the addresses of host names as far as they are known. Those names are added to ``trail``."""
+        own = self._with_label(name)
+        instances = own or self._with_tag(name)
+        answer = Answer(wire.AUTHORITATIVE)
+        if kind == dns.SRV and not own:
+            answer.targets = [self._target(each, each.port, trail) for each in instances if each.port]
+        elif kind in _ADDRESS_TYPES:
+            self._add_addresses(answer, name, kind, instances, trail)
+        elif kind == dns.SOA and name.text == self._domain:
+            answer.records = [self._soa(name)]
+        if not (answer.alias or answer.records or answer.targets):
+            answer.authority = self._soa(name)
+            if not instances and not self._has_names_below(name):
+                answer.flags |= dns.ENAME
+        return answer
+
+    def _service(self, name: Name) -> _Service:
+        statuses = self._catalog.statuses(name.service)
+        service = self._services.get(name.service)
+        if service is None or service.statuses is not statuses:
+            self._services.pop(name.service, None)
+            service = _Service(statuses)
+            if statuses:  # clients choose the names
+                self._services[name.service] = service
+            if len(self._services) > MAX_INDEXED_SERVICES:
+                del self._services[next(iter(self._services))]
+        return service
+
+    def _with_tag(self, name: Name) -> Sequence[Instance]:
+        service = self._service(name)
+        return service.by_tag.get(name.prefix, ()) if name.prefix else service.instances
+
+    def _with_label(self, name: Name) -> Sequence[Instance]:
+        """An instance keeps its own name while it is sick or leaving, for clients that have just got its SRV record.
+
+        A service without a passing instance is NXDOMAIN, however, and then no name may be below it (RFC 8020).
+        """
+        if not name.prefix or name.is_srv_style or not self._catalog.instances(name.service):
+            return ()
+        instance = self._service(name).by_label.get(name.prefix)
+        return [instance] if instance else ()
+
+    def _has_names_below(self, name: Name) -> bool:
+        """A resolver that asks label by label stops at NXDOMAIN (RFC 8020, RFC 9156)."""
+        if name.is_srv_style:
+            return False
+        if not name.prefix:
+            return name.text == self._domain or name.service.startswith("_")  # `_tcp`, or any tag
+        return name.prefix in self._service(name).tag_endings
+
+    def _add_addresses(
+        self, answer: Answer, name: Name, kind: int, instances: Sequence[Instance], trail: Trail
+    ) -> None:
+        weights: dict[Address, int] = {}
+        for instance in instances:
+            for address in self._addresses(instance.host, trail):
+                weights[address] = max(instance.weight, weights.get(address, 0))
+        owner = wire.ASKED_NAME
+        alias = None if name.is_srv_style else self._alias(instances, has_addresses=bool(weights))
+        if alias:
+            answer.alias = wire.alias_record(alias.encode())
+            owner = wire.alias_pointer(name.text)
+        wants_all = kind == dns.ALL_RECORDS and not alias  # RFC 1034 §4.3.2: a CNAME is the whole answer to ANY
+        addresses = [each for each in weights if wants_all or wire.address_type(each) == kind]
+        answer.records = [owner + wire.address_record(each) for each in addresses]
+        answer.weight_sums = list(accumulate(weights[each] for each in addresses))
+
+    def _alias(self, instances: Sequence[Instance], has_addresses: bool) -> str | None:
+        """The target of the CNAME, if the name gets one.
+
+        A name can have only one, and no address beside it (RFC 2181 §10.1). So a service with several hosts gets
+        their addresses instead, unless none is known. The same goes for a name such as ``db1``, which other resolvers
+        cannot find without this machine's search list. No CNAME leads into the domain, where it could form a loop.
+        """
+        hosts = list(dict.fromkeys(each.host for each in instances))
+        outside = [each for each in hosts if _ip(each) is None and self.parse(each.encode()) is None]
+        if not outside:
+            return None
+        first = outside[0]
+        return first if not has_addresses or (len(hosts) == 1 and "." in first) else None
+
+    def _target(self, instance: Instance, port: int, trail: Trail) -> Target:
+        label = _label(instance.host)
+        host = b".".join([label, instance.service.encode(), self._domain]) if label else instance.host.encode()
+        addresses = self._addresses(instance.host, trail)
+        preferred = [each for each in addresses if each.version == 4] or addresses  # HAProxy takes any one of them
+        return Target.of(host, port, instance.weight, preferred)
+
+    def _addresses(self, host: str, trail: Trail) -> Sequence[Address]:
+        address = _ip(host)
+        if address is not None:
+            return [address]
+        name = self.parse(host.encode())
+        if name is None:
+            trail.outside.add(host)
+            return self._hosts.addresses(host)
+        if host not in trail.inside and len(trail.inside) < MAX_NESTED_NAMES:
+            trail.inside[host] = ()  # ends a loop
+            instances = self._with_label(name) or self._with_tag(name)
+            found = [address for each in instances for address in self._addresses(each.host, trail)]
+            trail.inside[host] = list(dict.fromkeys(found))
+        return trail.inside.get(host, ())
+
+    def _soa(self, name: Name) -> bytes:
+        domain = wire.pointer(wire.HEADER.size + len(name.text) - len(self._domain))  # the end of the question's name
+        return domain + wire.nameless(dns.SOA, domain + domain + _SOA_NUMBERS)
+
+
+def _rank(instance: Instance) -> bytes:
+    """Orders the instances, and so decides which ones a truncated response has.
+
+    They are the same in each response and from each server, and one that comes or goes does not reshuffle the others.
+    The order of the addresses would do that, too, but would leave out whole subnets.
+    """
+    return blake2b(instance.address.encode(), digest_size=8).digest()
+
+
+def _tags(instance: Instance) -> Iterable[bytes]:
+    return (each.encode().lower() for each in instance.tags)
+
+
+@lru_cache(maxsize=32_768)
+def _ip(host: str) -> Address | None:
+    """None for a host name."""
+    try:
+        return ip_address(host)
+    except ValueError:
+        return None
+
+
+def _label(host: str) -> bytes:
+    """An IP address as a label, such as ``10-0-0-5``; empty for a host name."""
+    address = _ip(host)
+    if address is None:
+        return b""
+    return (host.replace(".", "-") if address.version == 4 else address.packed.hex()).encode()

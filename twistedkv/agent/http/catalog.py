@@ -1,0 +1,255 @@
+"""The services as JSON over HTTP: for programs, with a long poll, and for Prometheus' HTTP discovery."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, replace
+from functools import lru_cache
+from io import BytesIO
+from ipaddress import ip_address
+from typing import Any, Final
+from urllib.parse import parse_qs, urlsplit
+
+import orjson
+from twisted.internet.interfaces import IReactorTime
+from twisted.web.resource import Resource
+from twisted.web.server import Request, Site
+
+from twistedkv.agent.consul.resource import DEFAULT_DATACENTER, ConsulAPI
+from twistedkv.agent.http.blocking import MAX_WAIT_S, BlockingQueries
+from twistedkv.agent.http.replies import IDLE_S, reply
+from twistedkv.client.discovery.catalog import Catalog
+from twistedkv.client.discovery.instances import Instance
+from twistedkv.client.discovery.statuses import State, Status, time_text
+from twistedkv.gocompat.durations import parse_duration_s
+
+MAX_ENCODED_LISTS: Final = 16
+
+_LABEL: Final = "__meta_twistedkv_"
+_PATHS: Final = "/services, /services/NAME, /instances, /prometheus and /health"
+
+
+def described(instance: Instance) -> dict[str, Any]:
+    """An instance for JSON."""
+    since = instance.since and instance.since.isoformat(timespec="seconds")
+    names = ("service", "address", "host", "port", "tags", "meta", "weight")
+    return {**{name: getattr(instance, name) for name in names}, "since": since}
+
+
+def described_status(status: Status) -> dict[str, Any]:
+    """An instance in any state for JSON."""
+    checks = [
+        {"name": each.name, "passing": each.is_passing, "output": each.output, "since": time_text(each.since)}
+        for each in status.checks
+    ]
+    return described(status.instance) | {
+        "state": status.state.value,
+        "state_since": time_text(status.since),
+        "checks": checks,
+        "reason": None if status.maintenance is None else status.maintenance.reason,
+    }
+
+
+class CatalogSite(Site):
+    """Serves a catalog, without a log of requests."""
+
+    def __init__(self, catalog: Catalog, clock: IReactorTime, datacenter: str = DEFAULT_DATACENTER) -> None:
+        super().__init__(_Routes(catalog, clock), _Bodiless, timeout=IDLE_S, reactor=clock)
+        self._consul = ConsulAPI(catalog, clock, datacenter)
+
+    def getResourceFor(self, request: Any) -> Any:
+        return self._consul if request.postpath[:1] == [b"v1"] else super().getResourceFor(request)
+
+    def log(self, request: Any) -> None:
+        pass
+
+
+class _Bodiless(Request):
+    """Drops the body, which Twisted would keep in a file however large it is, and guards all paths against browsers."""
+
+    def render(self, resrc: Any) -> None:
+        self.setHeader(b"X-Content-Type-Options", b"nosniff")  # tags and the output of checks may look like HTML
+        if _may_be_rebound(self):
+            self.write(_json(self, {"error": "in a browser, use localhost or an IP address as the host"}, 421))
+            self.finish()
+        else:
+            super().render(resrc)
+
+    def gotLength(self, length: int | None) -> None:
+        self.content = BytesIO()
+
+    def handleContentChunk(self, data: bytes) -> None:
+        pass
+
+
+def _may_be_rebound(request: Request) -> bool:
+    """Whether a browser has reached loopback by a name that a foreign page may have pointed there (DNS rebinding).
+
+    Other clients may use any name, such as an alias in ``/etc/hosts``.
+    """
+    is_browser = (request.getHeader(b"User-Agent") or b"").startswith(b"Mozilla/")
+    has_language = request.getHeader(b"Accept-Language") not in (None, b"*")  # a script may replace User-Agent
+    if not (is_browser or has_language):
+        return False
+    local: Any = request.getHost()
+    if not ip_address(local.host).is_loopback:
+        return False
+    try:
+        host = urlsplit(f"//{request.getHeader('Host') or ''}").hostname or ""
+        if host != "localhost" and not host.endswith(".localhost"):
+            ip_address(host)
+    except ValueError:
+        return True
+    return False
+
+
+@dataclass(frozen=True, slots=True)
+class _Selection:
+    """The instances that a client asks for.
+
+    Attributes:
+        service: empty for all services.
+        tags: an instance must have all of them.
+        states: an instance must be in one of them. If empty, it must be passing, and is described without its state.
+    """
+
+    service: str
+    tags: frozenset[str]
+    states: frozenset[State]
+
+    def in_state(self, statuses: Iterable[Status]) -> list[Status]:
+        states = self.states or {State.PASSING}
+        return [each for each in statuses if each.state in states]
+
+    def among(self, statuses: Iterable[Status]) -> list[Status]:
+        return [each for each in self.in_state(statuses) if self.tags.issubset(each.instance.tags)]
+
+
+@dataclass(frozen=True, slots=True)
+class _Query:
+    """The parameters of a request.
+
+    Attributes:
+        index: what the client has; -1 if it does not want to wait.
+    """
+
+    selection: _Selection
+    index: int
+    wait_s: float
+
+    @classmethod
+    def parse(cls, uri: bytes) -> _Query:
+        """Raises ValueError with a message for the client."""
+        _, _, text = uri.decode(errors="replace").partition("?")
+        values = parse_qs(text.replace(";", "&"), keep_blank_values=True)  # Twisted's own drops `?all`
+        last = {name: each[-1] for name, each in values.items()}
+        try:
+            states = frozenset(State(each) for each in values.get("state", ()) if each)
+        except ValueError:
+            raise ValueError(f"state must be one of {', '.join(State)}") from None
+        if not states and last.get("all", "false").lower() not in ("false", "0"):
+            states = frozenset(State)
+        try:
+            index, wait_s = int(last.get("index") or -1), parse_duration_s(last.get("wait") or "1m")
+        except ValueError:
+            raise ValueError("index must be a number, and wait a duration such as 30s") from None
+        tags = frozenset(filter(None, values.get("tag", ())))
+        return cls(_Selection(last.get("service", "").lower(), tags, states), index, min(wait_s, MAX_WAIT_S))
+
+
+@dataclass(frozen=True, slots=True)
+class _Encoded:
+    """One state of a selection.
+
+    Attributes:
+        instances: their JSON. A change that leaves it as it is, such as new output of a check, ends no long poll.
+        body: the same with the index.
+    """
+
+    instances: bytes
+    body: bytes
+
+
+class _Routes(Resource):
+    isLeaf = True
+
+    def __init__(self, catalog: Catalog, clock: IReactorTime) -> None:
+        super().__init__()
+        self._catalog = catalog
+        self._clock = clock
+        self._encoded_at = lru_cache(MAX_ENCODED_LISTS)(self._encode)
+        self._polls = BlockingQueries[_Selection](catalog, clock, lambda each: self._encoded(each).instances)
+
+    def render_GET(self, request: Request) -> int:
+        return reply(request, self._clock, self._body)
+
+    async def _body(self, request: Request) -> bytes:
+        path = [each.decode(errors="replace") for each in request.postpath or () if each]
+        catalog = self._catalog
+        if not catalog.is_loaded:  # an empty list would make Prometheus forget its targets
+            return _json(request, {"error": "the services have not been read yet"}, 503)
+        try:
+            query = _Query.parse(request.uri)
+        except ValueError as error:
+            return _json(request, {"error": str(error)}, 400)
+        selection = query.selection
+        match path:
+            case ["health"]:
+                return _json(request, {"is_current": catalog.is_current})
+            case ["services"]:
+                names = [name for name in catalog.names() if selection.in_state(catalog.statuses(name))]
+                return _json(request, {name: len(selection.among(catalog.statuses(name))) for name in names})
+            case ["services", name]:
+                return await self._instances(request, replace(selection, service=name.lower()), query)
+            case ["instances"]:
+                return await self._instances(request, selection, query)
+            case ["prometheus"]:
+                statuses = self._selected(selection)
+                return _json(request, [_target(each) for each in statuses if each.instance.port and each.is_registered])
+        return _json(request, {"error": f"the paths are {_PATHS}"}, 404)
+
+    async def _instances(self, request: Request, selection: _Selection, query: _Query) -> bytes:
+        if query.index == self._index(selection):
+            await self._polls.until_changed(selection, query.wait_s)
+        request.setHeader(b"Content-Type", b"application/json")
+        return self._encoded(selection).body
+
+    def _index(self, selection: _Selection) -> int:
+        return self._catalog.index(selection.service) if selection.service else self._catalog.latest_index
+
+    def _encoded(self, selection: _Selection) -> _Encoded:
+        """All clients that a change wakes up share the result."""
+        return self._encoded_at(selection, self._index(selection))
+
+    def _encode(self, selection: _Selection, index: int) -> _Encoded:
+        statuses = self._selected(selection)
+        shown = [described_status(each) if selection.states else described(each.instance) for each in statuses]
+        instances = orjson.dumps(shown)
+        return _Encoded(instances, b'{"index":%d,"instances":%b}\n' % (index, instances))
+
+    def _selected(self, selection: _Selection) -> list[Status]:
+        names = [selection.service] if selection.service else self._catalog.names()
+        return selection.among(each for name in names for each in self._catalog.statuses(name))
+
+
+def _target(status: Status) -> dict[str, Any]:
+    """The tags have commas at both ends, as Consul's do, so that a rule can match ``.*,v2,.*``."""
+    instance = status.instance
+    labels = {
+        "service": instance.service,
+        f"{_LABEL}tags": f",{','.join(instance.tags)},",
+        f"{_LABEL}weight": str(instance.weight),
+        f"{_LABEL}state": status.state.value,
+    }
+    return {"targets": [instance.address], "labels": labels | _metadata_labels(instance.meta)}
+
+
+def _metadata_labels(meta: Mapping[str, str]) -> dict[str, str]:
+    """The name of a label cannot have a dash. Of ``a-b`` and ``a_b``, the latter sorts last, and so keeps its label."""
+    return {f"{_LABEL}metadata_{name.replace('-', '_')}": meta[name] for name in sorted(meta)}
+
+
+def _json(request: Request, value: object, status: int = 200) -> bytes:
+    request.setResponseCode(status)
+    request.setHeader(b"Content-Type", b"application/json")
+    return orjson.dumps(value, option=orjson.OPT_APPEND_NEWLINE)

@@ -1,0 +1,338 @@
+"""How ``run --on-change`` keeps a program up to date, and how the instances of a service take turns to restart.
+
+An instance holds its group's lock from before it stops the old program until the new one is ready. If the new program
+fails, the instance goes back to its previous variables first. So a bad setting costs only one instance at a time.
+"""
+
+from __future__ import annotations
+
+import random
+import signal
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from enum import Enum, auto
+from functools import partial
+from operator import eq, ne
+from typing import Any, Final
+
+from twisted.internet.defer import Deferred, succeed
+from twisted.internet.task import deferLater
+
+from twistedkv.agent.supervisor import KILL_AFTER_S, STOP_SIGNALS, Program, SignalInbox
+from twistedkv.agent.supervisor.readiness import Readiness
+from twistedkv.cli.services.following import Attempts, say
+from twistedkv.client.concurrency.lease import Lease
+from twistedkv.client.concurrency.lock import Lock, LockLostError
+from twistedkv.client.kv.txn import Key
+from twistedkv.client.transport.channel import Channel
+from twistedkv.client.transport.retry import is_outage
+from twistedkv.errors import KVError, LeaseNotFoundError, PermissionDeniedError
+from twistedkv.pb.methods import TXN
+from twistedkv.pb.rpc_pb2 import TxnRequest
+from twistedkv.scheduling.deferreds import DeferredGroup, first_of
+from twistedkv.scheduling.reactor import Reactor
+
+RESTARTS: Final = "service-restarts/"
+TURN_TTL_S: Final = 10  # how long the others wait for a tkv that was killed during its turn
+SPREAD_PAUSES: Final = 6  # without a lock, restarts are spread over this many times --restart-pause
+MAX_OUTAGE_S: Final = 300  # after this time without a cluster, an instance restarts without the lock
+MAX_TRIES: Final = 3  # different settings in one turn; ones that keep changing must not hold up the other instances
+_QUIET_WAIT_S: Final = 1.0  # a shorter wait for the turn is not reported
+
+Environment = dict[str, str]
+
+
+def group_of(name: str) -> str:
+    """A prefix or a group's name without slashes. The lock ``a`` would otherwise include the keys of ``a/b``."""
+    return name.strip("/").replace("/", ".") or "."
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Timing:
+    """The options of ``run`` that are durations.
+
+    Attributes:
+        pause_s: how long a new program has to run at least before the next instance restarts.
+        ready_timeout_s: how long it may take to send READY=1, if an earlier program has sent that.
+        stop_timeout_s: how long a program may take to end.
+    """
+
+    pause_s: float
+    ready_timeout_s: float
+    stop_timeout_s: float
+
+
+class Turn:
+    """This instance's turn to restart.
+
+    Args:
+        spread_s: the longest wait if the cluster refuses the lock, or stays out of reach.
+    """
+
+    def __init__(self, channel: Channel, group: str, spread_s: float) -> None:
+        self._channel = channel
+        self._name = RESTARTS + group
+        self._spread_s = spread_s
+        self._lease: Lease | None = None  # while we have the lock, or wait for it
+        self._revoking: Deferred[None] = succeed(None)
+        self._refusal = ""  # the last one that was reported
+        self._outage_began_s: float | None = None
+
+    @property
+    def is_cut_off(self) -> bool:
+        """Whether the cluster was out of reach before this turn, or the lock was lost during it."""
+        return self._outage_began_s is not None or (self._lease is not None and not self._lease.is_alive)
+
+    async def take(self) -> None:
+        """Wait for the lock, or at random. Call :meth:`give_up` afterwards, also if this was cancelled."""
+        clock, attempts = self._channel.reactor, Attempts()
+        self._outage_began_s = None
+        while True:
+            try:
+                await self._lock()
+                return
+            except KVError as error:
+                self.give_up()
+                if not self._is_worth_waiting(error):
+                    await self._wait_at_random(error)
+                    return
+                pause_s = attempts.failed(error, f"the restart waits for the cluster, for up to {MAX_OUTAGE_S} s")
+            await deferLater(clock, pause_s)
+
+    def give_up(self) -> None:
+        """Let the next instance restart. If the cluster cannot be told, the lock expires."""
+        lease, self._lease = self._lease, None
+        if lease is not None:
+            self._revoking = lease.revoke().addErrback(lambda failure: None)
+
+    async def close(self) -> None:
+        """Like :meth:`give_up`, and wait for the cluster's answer."""
+        self.give_up()
+        await self._revoking
+
+    async def _lock(self) -> None:
+        channel, name = self._channel, self._name.encode(errors="surrogateescape")
+        # This writes nothing, but needs the lock's permissions. So a user who may only read leaves nothing to clean up.
+        probe = Key(name + b"/0")
+        await channel.unary(TXN, TxnRequest(compare=[probe.version < 0], success=[probe.put("")]))
+        lease = self._lease = Lease(channel, TURN_TTL_S)
+        await lease.grant()
+        self._outage_began_s = None
+        report = channel.reactor.callLater(_QUIET_WAIT_S, say, f"waiting for the turn to restart, at {self._name}/")
+        try:
+            await first_of(Lock(channel, name, lease.id).acquire(), lease.when_lost())
+        finally:
+            if report.active():
+                report.cancel()
+        if not lease.is_alive:
+            raise LockLostError
+
+    def _is_worth_waiting(self, error: KVError) -> bool:
+        """Whether the error is part of an outage that has not lasted too long yet."""
+        if not (is_outage(error) or isinstance(error, LockLostError | LeaseNotFoundError)):
+            self._outage_began_s = None
+            return False
+        now_s: float = self._channel.reactor.seconds()
+        if self._outage_began_s is None:
+            self._outage_began_s = now_s
+        return now_s - self._outage_began_s < MAX_OUTAGE_S
+
+    async def _wait_at_random(self, error: KVError) -> None:
+        """Without a lock, only chance keeps the instances from restarting together."""
+        reason = str(error)
+        if isinstance(error, PermissionDeniedError):
+            reason = f"grant this user readwrite for the prefix {self._name}/"
+        if reason != self._refusal:
+            self._refusal = reason
+            say(f"cannot take turns with other instances, so restarts wait up to {self._spread_s:g} s; {reason}")
+        await deferLater(self._channel.reactor, random.uniform(0, self._spread_s))
+
+
+class _Ended(Exception):
+    """The program has ended, or was asked to, and must not start again."""
+
+
+class _Result(Enum):
+    """What has become of a new program."""
+
+    WORKS = auto()
+    ENDED = auto()
+    LATE = auto()  # it has not sent READY=1 in time
+    OUTDATED = auto()  # it has not sent that yet, and there are newer variables, which may be the remedy
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class _Started:
+    program: Program
+    variables: Environment
+    readiness: Readiness
+
+
+class Supervisor:
+    """Runs a program, and restarts it or sends it a signal when its variables change.
+
+    Args:
+        other_than: waits for valid variables that differ from its argument, and returns them.
+        on_change: the turn for restarts, or the signal to send instead.
+        signals_group: see :class:`Program`.
+    """
+
+    def __init__(
+        self,
+        *,
+        reactor: Reactor,
+        arguments: Sequence[str],
+        other_than: Callable[[Environment], Awaitable[Environment]],
+        on_change: Turn | signal.Signals,
+        timing: Timing,
+        signals: SignalInbox,
+        signals_group: bool = False,
+    ) -> None:
+        self._reactor = reactor
+        self._arguments = arguments
+        self._other_than = other_than
+        self._on_change = on_change
+        self._timing = timing
+        self._signals = signals
+        self._signals_group = signals_group
+        self._latest: Environment = {}
+        self._changes = DeferredGroup[None]()
+        self._reports_readiness = False  # an earlier program has sent READY=1
+
+    async def run(self, variables: Environment) -> int:
+        """Run the program until it ends by itself or by a signal from outside, and return its status."""
+        self._latest = variables
+        self._started = self._start(variables)
+        try:
+            with suppress(_Ended):
+                await first_of(Deferred.fromCoroutine(self._follow()), Deferred.fromCoroutine(self._apply_changes()))
+        finally:
+            await self._signals.stop(self._started.program, self._timing.stop_timeout_s)
+            self._started.readiness.close()
+            if isinstance(self._on_change, Turn):
+                await self._on_change.close()
+        return self._started.program.status or 0
+
+    async def _follow(self) -> None:
+        """Keep the latest variables at hand, so that changes during the wait for a turn need no second restart."""
+        while True:
+            self._latest = await self._other_than(self._latest)
+            self._changes.fire(None)
+
+    async def _apply_changes(self) -> None:
+        tried = self._started.variables
+        while True:
+            await self._while_running(self._when_latest(partial(ne, tried)))
+            self._check_running()
+            if isinstance(self._on_change, signal.Signals):
+                tried = self._latest
+                self._started.program.signal(self._on_change)
+            else:
+                tried = await self._restart_in_turn(self._on_change)
+
+    async def _restart_in_turn(self, turn: Turn) -> Environment:
+        """Returns the variables that were tried last. If they have failed, the program has the previous ones."""
+        previous = self._started.variables
+        await self._check_not_asked_to_end()
+        if self._latest == previous:  # settings that had failed were undone
+            return previous
+        await self._while_running(Deferred.fromCoroutine(turn.take()), self._when_latest(partial(eq, previous)))
+        await self._check_not_asked_to_end()
+        tried = previous if self._latest == previous else await self._restart(turn, previous)
+        turn.give_up()
+        return tried
+
+    async def _restart(self, turn: Turn, previous: Environment) -> Environment:
+        """Start the program with the latest variables, or else with the previous ones. Returns the former."""
+        tries, result = 0, _Result.OUTDATED
+        while result is _Result.OUTDATED:
+            tries += 1
+            say("the settings have changed; restarting the program")
+            await self._stop(turn)
+            tried = self._latest
+            self._started = self._start(tried)
+            result = await self._until_working(tried, is_last_try=tries == MAX_TRIES)
+            problem = self._problem(result, turn)
+            if problem:
+                self._check_no_stop_signal()  # which may be what has ended the program
+                say(f"with the new settings, the program {problem}; it gets the previous ones until the next change")
+                await self._stop(turn)
+                self._started = self._start(previous)
+                result = await self._until_working(tried, is_last_try=tries == MAX_TRIES)
+        return tried
+
+    async def _until_working(self, tried: Environment, *, is_last_try: bool) -> _Result:
+        """Wait until a new program is ready, and has run for the pause."""
+        started, timing = self._started, self._timing
+        earliest_s = self._reactor.seconds() + timing.pause_s
+
+        def is_worth_trying(variables: Environment) -> bool:
+            return not is_last_try and variables not in (tried, started.variables)
+
+        if self._reports_readiness:
+            timeout: Deferred[None] = deferLater(self._reactor, timing.ready_timeout_s)
+            await self._while_running(started.readiness.when_ready(), timeout, self._when_latest(is_worth_trying))
+            if started.program.status is None and not started.readiness.is_ready:
+                return _Result.OUTDATED if is_worth_trying(self._latest) else _Result.LATE
+        await self._while_running(deferLater(self._reactor, max(0.0, earliest_s - self._reactor.seconds())))
+        return _Result.WORKS if started.program.status is None else _Result.ENDED
+
+    def _problem(self, result: _Result, turn: Turn) -> str:
+        """What speaks against the new program's settings, or ""."""
+        status = self._started.program.status
+        if result is _Result.ENDED and status != 0:
+            return f"ended with status {status}"
+        if result is _Result.LATE and not turn.is_cut_off:  # the program may be waiting for the cluster, too
+            return "was not ready within --ready-timeout"
+        return ""
+
+    def _start(self, variables: Environment) -> _Started:
+        readiness = Readiness(self._reactor)
+        readiness.listen()
+        program = Program(
+            self._reactor, self._arguments, variables | readiness.environment, signals_group=self._signals_group
+        )
+        return _Started(program=program, variables=variables, readiness=readiness)
+
+    async def _stop(self, turn: Turn) -> None:
+        """Stop the program, in order to start it again."""
+        self._check_no_stop_signal()
+        # A process that hangs in the kernel survives SIGKILL, and must not hold up the other instances.
+        overdue = self._reactor.callLater(self._timing.stop_timeout_s + 2 * KILL_AFTER_S, turn.give_up)
+        try:
+            await self._signals.stop(self._started.program, self._timing.stop_timeout_s)
+        finally:
+            if overdue.active():
+                overdue.cancel()
+        self._reports_readiness |= self._started.readiness.is_ready
+        self._started.readiness.close()
+        self._check_no_stop_signal()
+
+    async def _while_running(self, *events: Deferred[Any]) -> None:
+        """Wait for one of the events, or for the end of the program, which gets our signals meanwhile."""
+        program = self._started.program
+        await first_of(program.when_ended(), *events, Deferred.fromCoroutine(self._signals.pass_on(program)))
+
+    def _when_latest(self, holds: Callable[[Environment], bool]) -> Deferred[None]:
+        async def wait() -> None:
+            while not holds(self._latest):
+                await self._changes.add()
+
+        return Deferred.fromCoroutine(wait())
+
+    async def _check_not_asked_to_end(self) -> None:
+        """If the program has got a stop signal, give it time to end, because it must not be restarted then."""
+        if not self._signals.received.isdisjoint(STOP_SIGNALS):
+            self._signals.received -= {signal.SIGINT, signal.SIGQUIT}  # some programs go on after these
+            await self._while_running(deferLater(self._reactor, self._timing.stop_timeout_s))
+        self._check_running()
+        self._check_no_stop_signal()
+
+    def _check_running(self) -> None:
+        if self._started.program.status is not None:
+            raise _Ended
+
+    def _check_no_stop_signal(self) -> None:
+        if not self._signals.received.isdisjoint(STOP_SIGNALS):
+            raise _Ended

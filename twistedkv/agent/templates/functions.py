@@ -1,0 +1,110 @@
+"""The functions that a template can call."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Sequence
+from functools import lru_cache
+from typing import Final
+
+from twistedkv.agent.templates.filters import value_of
+from twistedkv.cli.failures import CommandError
+from twistedkv.cli.kv.prefixes import slash_advice
+from twistedkv.cli.services.following import say, text_of
+from twistedkv.cli.terminal import printable
+from twistedkv.client.discovery.instances import Instance, is_service_name
+from twistedkv.keyspace.prefixes import Neighbours
+
+Read = Callable[[bytes, bool], dict[bytes, bytes]]  # see Reading.read; blocks
+Find = Callable[[str], Sequence[Instance]]  # the passing instances of a service, or of all if it is empty; blocks
+
+_REQUIRED: Final = object()
+
+
+class Functions:
+    """What a template can call. The sandbox hides attributes that begin with an underscore.
+
+    The message of a CommandError is shown as it is. That of another error loses what it quotes from values.
+
+    Attributes:
+        values: those of the keys that the template has read, as far as they are text.
+    """
+
+    def __init__(self, read: Read, find: Find) -> None:
+        self._read = read
+        self._find = find
+        self._all: dict[str, list[Instance]] | None = None
+        self.values: set[str] = set()
+
+    def key(self, name: str, default: object = _REQUIRED) -> object:
+        """The value of a key."""
+        key = _name(name).encode()
+        found = self._read(key, False)
+        if found:
+            return self._value(key, found[key])
+        if default is _REQUIRED:
+            raise CommandError(f"there is no key {printable(key)}")
+        return default
+
+    def keys(self, prefix: str) -> dict[str, object]:
+        """The values of all keys with a prefix, by their names without it."""
+        start = str(prefix).encode()
+        found = self._read(start, True)
+        neighbours = Neighbours(start)
+        neighbours.add(found)
+        if neighbours.unintended is not None:
+            _warn_once(slash_advice(start, neighbours.unintended))
+        return {text_of(key, key[len(start) :]): self._value(key, value) for key, value in found.items()}
+
+    def service(self, name: str, tag: str = "") -> list[Instance]:
+        """The instances of a service, sorted by address. As in DNS, the case of its name does not matter.
+
+        A name or tag that nothing can have is an error, because an empty list would take all servers out of the file.
+        """
+        given = _name(name)
+        service = given.lower()
+        if name is None or not is_service_name(service):
+            raise ValueError(
+                f"{given!r} cannot be the name of a service, which has letters, digits, _ and -; "
+                "only passing instances are listed, and a tag is the second argument"
+            )
+        if tag and not isinstance(tag, str):
+            raise ValueError(f"{tag!r} cannot be a tag; give one tag, as text")
+        found = self._find(service) if self._all is None else self._all.get(service, [])
+        if "." in service and not found:  # such a name cannot be registered, but keys that were put by hand count
+            raise ValueError(f"there is no service {given!r}; for a tag, write service(NAME, tag=TAG), not TAG.NAME")
+        return [each for each in found if not tag or tag in each.tags]
+
+    def services(self) -> dict[str, list[Instance]]:
+        """The instances of all services, by their names."""
+        if self._all is None:
+            self._all = {}
+            for each in self._find(""):
+                self._all.setdefault(each.service, []).append(each)
+        return dict(self._all)
+
+    def env(self, name: str, default: object = _REQUIRED) -> object:
+        """The value of an environment variable."""
+        value = os.environ.get(_name(name), default)
+        if value is _REQUIRED:
+            raise LookupError(f"the environment variable {name!r} is not set")
+        return value
+
+    def _value(self, key: bytes, stored: bytes) -> object:
+        value = value_of(key, stored)
+        if isinstance(value, str):
+            self.values.add(value)
+        return value
+
+
+@lru_cache(maxsize=64)
+def _warn_once(text: str) -> None:
+    """With ``--watch``, a template is rendered again at each change."""
+    say(f"Warning: {text}")
+
+
+def _name(name: object) -> str:
+    text = str(name)  # an undefined variable raises its error here
+    if not text:
+        raise CommandError("the name of a key, service or variable is empty")
+    return text

@@ -1,0 +1,255 @@
+"""The file that ``render`` writes.
+
+A new file is renamed to it, so that a reader never sees half of a change. It is overwritten in place only where that
+cannot be done or would lose something: it is a mount point, its directory is read-only, it has other hard links, or
+this process cannot give its access rules to a new file.
+If the directory is read-only, the hidden files and the file for ``--check`` are in a private temporary directory.
+If this process can neither copy the rules nor write the file, the new file gives nobody else more access.
+"""
+
+from __future__ import annotations
+
+import errno
+import hashlib
+import os
+import shlex
+import stat
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final
+
+from twisted.internet.task import deferLater
+
+from twistedkv.agent.supervisor import Program
+from twistedkv.cli.failures import CommandError, Status
+from twistedkv.cli.services.following import say
+from twistedkv.files.access import Access
+from twistedkv.files.private import OTHERS, creating, overwrite_file, sync_directory
+from twistedkv.scheduling.deferreds import first_of
+from twistedkv.scheduling.reactor import Reactor
+
+_TEMPORARY_DIRECTORIES: Final = ("/tmp", "/dev/shm")  # after $TMPDIR; a read-only container can still write the last
+
+
+@dataclass(frozen=True, slots=True)
+class _Hidden:
+    """The files of one write. Their names begin with a dot, so that ``include conf.d/*`` does not find them.
+
+    Attributes:
+        old: the last file that was accepted, from the replacement until the reload has succeeded.
+        pending: an empty file that tells the next start that a reload is missing.
+    """
+
+    new: Path
+    old: Path
+    pending: Path
+
+    @classmethod
+    def inside(cls, directory: Path, name: str) -> _Hidden:
+        return cls(*(directory / f".{name}.{end}" for end in ("new", "old", "pending")))
+
+
+@dataclass(kw_only=True)
+class Output:
+    """The file, with the commands that check it and make a program read it.
+
+    Attributes:
+        mode: None keeps that of the old file. A first file then gets the usual one, by the umask.
+    """
+
+    path: Path
+    reactor: Reactor
+    check: str
+    reload: Sequence[str]
+    timeout_s: float
+    mode: int | None = None
+    _has_warned: bool = field(default=False, init=False)
+
+    async def write(self, content: bytes) -> bool:
+        """Replace the file unless it has this content. Returns whether the program has got a new one.
+
+        Raises:
+            CommandError, OSError: the file is as it was.
+        """
+        before = self.path.read_bytes() if self.path.exists() else None
+        with _hidden_files(self.path) as hidden:
+            if before == content and not hidden.pending.exists() and self._set_mode():
+                return False
+            await self._change(hidden, before, content)
+        return True
+
+    def _set_mode(self) -> bool:
+        """Returns False if the file needs another mode, and only its owner could set that."""
+        if self.mode is not None and self.mode != _mode_of(self.path):
+            if self.path.is_symlink():  # put here since the start; root must not follow it
+                return False
+            try:
+                self.path.chmod(self.mode)
+            except PermissionError:
+                return False
+        return True
+
+    async def _change(self, hidden: _Hidden, before: bytes | None, content: bytes) -> None:
+        access = None if before is None else Access.of(self.path)
+        is_pending = hidden.pending.exists()
+        may_stay = False  # a first file does once it is checked: the program may need it in order to start
+        if not is_pending or _is_same_file(hidden.old, self.path):  # left by a kill before the replacement
+            hidden.old.unlink(missing_ok=True)
+        try:
+            self._prepare(hidden.new, content, access)
+            if "{}" in self.check:
+                await self._run("check", ["sh", "-c", self.check.replace("{}", shlex.quote(str(hidden.new)))])
+            in_place = self._prefers_in_place(hidden.new)
+            if access is not None and not hidden.old.exists():
+                self._keep_old(hidden.old, access, in_place)
+            hidden.pending.touch(0o600)
+            self._install(hidden.new, in_place, self.mode)
+            if access is not None and not in_place:
+                self._warn_of_lost_rules(access)
+            if self.check and "{}" not in self.check:
+                await self._run("check", ["sh", "-c", self.check])
+            may_stay = is_pending = True
+            if self.reload:
+                await self._run("reload", self.reload)
+        except BaseException:
+            hidden.new.unlink(missing_ok=True)
+            if hidden.old.exists():
+                self._restore(hidden.old, access)  # if this fails too, the old file is kept for the next attempt
+            elif before is None and not may_stay:
+                self.path.unlink(missing_ok=True)
+            if not is_pending:
+                hidden.pending.unlink(missing_ok=True)
+            raise
+        hidden.pending.unlink(missing_ok=True)
+        hidden.old.unlink(missing_ok=True)
+
+    def _prepare(self, new: Path, content: bytes, access: Access | None) -> None:
+        """Write the new file, with the access rules of the old one if there is one."""
+        if access is not None:
+            _create(new, content, access if self.mode is None else access.with_mode(self.mode))
+            return
+        new.unlink(missing_ok=True)
+        with creating(new, 0o666 if self.mode is None else self.mode) as file:
+            file.write(content)
+            if self.mode is not None:
+                os.fchmod(file.fileno(), self.mode)  # whatever the umask
+
+    def _prefers_in_place(self, source: Path) -> bool:
+        """Whether to copy ``source`` into the file, instead of renaming it."""
+        if source.parent != self.path.parent:
+            return True
+        if self.path.is_symlink() or not os.access(self.path, os.W_OK):
+            return False
+        found = self.path.stat()
+        if self.mode not in (None, stat.S_IMODE(found.st_mode)) and not _may_change_mode(self.path):
+            return False
+        return found.st_nlink > 1 or not Access.of(source).matches(Access.of(self.path))
+
+    def _keep_old(self, old: Path, access: Access, in_place: bool) -> None:
+        if not in_place:
+            with suppress(OSError):  # the file is another user's or a mount point, or there are no hard links
+                os.link(self.path, old)
+                return
+        partial = old.with_suffix(".part")  # after a kill, half a copy must not be taken for the old file
+        _create(partial, self.path.read_bytes(), access)
+        partial.replace(old)
+        sync_directory(old.parent)
+
+    def _install(self, source: Path, in_place: bool, mode: int | None) -> None:
+        """Give the file the content of ``source``, which is gone afterwards."""
+        if not in_place:
+            try:
+                source.replace(self.path)
+            except OSError as error:
+                if error.errno != errno.EBUSY:  # the only sure sign of a bind mount
+                    raise
+            else:
+                sync_directory(self.path.parent)
+                return
+        overwrite_file(self.path, source.read_bytes(), mode)
+        source.unlink()
+
+    def _restore(self, old: Path, access: Access | None) -> None:
+        mode = None if access is None else access.mode
+        is_untouched = self.path.exists() and _mode_of(self.path) == mode and self.path.read_bytes() == old.read_bytes()
+        if is_untouched:
+            old.unlink()
+        else:
+            self._install(old, self._prefers_in_place(old), mode)
+
+    def _warn_of_lost_rules(self, access: Access) -> None:
+        now = Access.of(self.path)
+        if not self._has_warned and not now.matches(access):
+            self._has_warned = True
+            say(
+                f"{self.path} has lost its owner, group or attributes, and now has mode {now.mode:03o}; "
+                "to keep them, give this user the permission to write the file"
+            )
+
+    async def _run(self, what: str, arguments: Sequence[str]) -> None:
+        program = Program(self.reactor, arguments, {})
+        try:
+            is_late = await first_of(program.when_ended(), deferLater(self.reactor, self.timeout_s))
+        finally:
+            if program.status is None:
+                await program.stop(0)
+        if is_late:
+            raise CommandError(f"the {what} did not end within {self.timeout_s:g} s")
+        if program.status:
+            raise CommandError(f"the {what} has failed with status {program.status}")
+
+
+@contextmanager
+def _hidden_files(path: Path) -> Iterator[_Hidden]:
+    """They are beside the output, or in a private directory if that of the output is read-only."""
+    if os.access(path.parent, os.W_OK):
+        yield _Hidden.inside(path.parent, path.name)
+        return
+    if not os.access(path, os.W_OK):
+        raise CommandError(f"cannot write {path} or in its directory", Status.IO)
+    directory = _private_directory(path)
+    try:
+        yield _Hidden.inside(directory, path.name)
+    finally:
+        with suppress(OSError):  # a reload is pending
+            directory.rmdir()
+
+
+def _private_directory(path: Path) -> Path:
+    """Its name follows from the output, so that the next start finds it."""
+    name = f"tkv-render-{os.geteuid()}-{hashlib.sha256(bytes(path)).hexdigest()[:16]}"
+    for parent in filter(None, (os.environ.get("TMPDIR"), *_TEMPORARY_DIRECTORIES)):
+        directory = Path(parent, name).absolute()
+        with suppress(OSError):
+            directory.mkdir(0o700, exist_ok=True)
+            found = directory.lstat()  # another user may have taken the name
+            if stat.S_ISDIR(found.st_mode) and found.st_uid == os.geteuid() and not found.st_mode & OTHERS:
+                return directory
+    raise CommandError(f"there is no place for a copy of {path}; set TMPDIR to a writable directory", Status.IO)
+
+
+def _create(path: Path, content: bytes, access: Access) -> None:
+    """Nobody can open the file for reading before it has its access rules."""
+    path.unlink(missing_ok=True)
+    with creating(path, stat.S_IWUSR) as file:
+        file.write(content)
+        access.give_to(file)
+
+
+def _mode_of(path: Path) -> int:
+    return stat.S_IMODE(path.stat().st_mode)
+
+
+def _may_change_mode(path: Path) -> bool:
+    """Tries it, because root may lack the capability, or the owner may be outside of its container."""
+    try:
+        path.chmod(_mode_of(path))
+    except PermissionError:
+        return False
+    return True
+
+
+def _is_same_file(one: Path, other: Path) -> bool:
+    return one.exists() and other.exists() and one.samefile(other)

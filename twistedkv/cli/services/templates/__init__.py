@@ -1,6 +1,0 @@
-"""The Jinja2 templates of ``render``. Reading the keys and writing the file are left to the caller."""
-
-from twistedkv.cli.services.templates.functions import Find, Functions, Read
-from twistedkv.cli.services.templates.template import Template
-
-__all__ = ["Find", "Functions", "Read", "Template"]
