@@ -47,11 +47,11 @@ from twistedkv.protocols.http1.states import (
     CLOSING,
     DETACHED,
     IDLE,
-    MOVES,
     READING,
     RECEIVING,
     RESPONDING,
     STREAMING,
+    TRANSITIONS,
     UPGRADED,
     UPLOADING,
     HTTP1State,
@@ -239,7 +239,7 @@ class HTTP1Connection(Protocol):
             self._keep(data)
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
-        self._state = MOVES[self._state][CLOSED]
+        self._state = TRANSITIONS[self._state][CLOSED]
         self._server.closed(self)
         self._cancel_request()
         self._out.clear()
@@ -323,7 +323,7 @@ class HTTP1Connection(Protocol):
 
     def begin(self, fields: Fields) -> None:
         if self._state is ANSWERING:
-            self._state = MOVES[self._state][STREAMING]
+            self._state = TRANSITIONS[self._state][STREAMING]
             block = self._fields.block + fields.block
             self.send(encode_beginning(self._head, block, self._server.site.date()))
 
@@ -345,7 +345,7 @@ class HTTP1Connection(Protocol):
         """Send the end of the response."""
         self._cancel = self.on_writable = None
         self.request_bytes = 0
-        self._state = MOVES[self._state][CLOSING if self._head.close else IDLE]
+        self._state = TRANSITIONS[self._state][CLOSING if self._head.close else IDLE]
         self._since_s = self._server.clock.seconds()  # the next request or idle period starts now
         self.send(*parts)
 
@@ -370,14 +370,14 @@ class HTTP1Connection(Protocol):
             opening: the response that accepts the upgrade.
             receive: called with all data that the client sends after the current request.
         """
-        self._state = MOVES[self._state][UPGRADED]
+        self._state = TRANSITIONS[self._state][UPGRADED]
         self._server.closed(self)
         self._receive_upgraded = receive
         self.send(opening)
 
     def detach(self) -> Any:
         """Return the transport, to which the caller writes the rest of the response. Further requests are ignored."""
-        self._state = MOVES[self._state][DETACHED]
+        self._state = TRANSITIONS[self._state][DETACHED]
         self._server.closed(self)
         while self._out:
             self._write_output()
@@ -394,7 +394,7 @@ class HTTP1Connection(Protocol):
 
     def close(self) -> None:
         """Close the connection once all output is sent."""
-        self._state = MOVES[self._state][CLOSING]
+        self._state = TRANSITIONS[self._state][CLOSING]
         self._since_s = self._server.clock.seconds()
         self._server.opened(self)  # the client of an upgraded connection may never read the rest
         self._server.write_batch.mark(self)
@@ -473,7 +473,7 @@ class HTTP1Connection(Protocol):
         if not body.done:
             self._body = body
         if not route.at_head:
-            self._state = MOVES[self._state][RECEIVING]
+            self._state = TRANSITIONS[self._state][RECEIVING]
             self._upload = _WholeBody(self, head, route)
         else:
             self.answer(head, route.fields, route.responder, b"", 0, ANSWERING if body.done else UPLOADING)
@@ -492,7 +492,7 @@ class HTTP1Connection(Protocol):
         if body.done:
             self._body = self._upload = None
             if self._state is UPLOADING:
-                self._state = MOVES[self._state][ANSWERING]
+                self._state = TRANSITIONS[self._state][ANSWERING]
             if upload is not None:
                 upload.complete()
         return len(data) - position - len(body.rest)
@@ -507,7 +507,7 @@ class HTTP1Connection(Protocol):
         state: HTTP1State = ANSWERING,
     ) -> None:
         """Let the responder answer; ``size`` is that of the body as received, which may be too long to be kept."""
-        self._state = MOVES[self._state][state]
+        self._state = TRANSITIONS[self._state][state]
         self._head, self._fields, self._body_bytes = head, fields, size
         cancel = responder.serve(body, self._peer, self)
         if cancel is not None and self._state in _CANCELLABLE:
@@ -515,7 +515,7 @@ class HTTP1Connection(Protocol):
 
     def _refuse(self, refusal: Refusal) -> None:
         """Answer a malformed request like Go's net/http, and close the connection."""
-        self._state = MOVES[self._state][CLOSING]
+        self._state = TRANSITIONS[self._state][CLOSING]
         self._cancel_request()
         end = b"Content-Type: text/plain; charset=utf-8\r\nConnection: close\r\n\r\n" + refusal.text.encode("ascii")
         self.send(STATUS_LINES[refusal.status] + end)
@@ -540,7 +540,7 @@ class HTTP1Connection(Protocol):
         """Write the output, or one piece of a stream that is cut off, and close the connection."""
         self._write_output()
         may_be_sending = self._state is CLOSING
-        self._state = MOVES[self._state][CLOSED]
+        self._state = TRANSITIONS[self._state][CLOSED]
         self._server.closed(self)
         self.transport.unregisterProducer()
         if may_be_sending:

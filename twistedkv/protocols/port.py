@@ -35,7 +35,6 @@ from twistedkv.protocols.grpc.server import GrpcServerConnection
 from twistedkv.protocols.http2.frames import PREFACE
 from twistedkv.protocols.httpserver import HTTP1Connection
 from twistedkv.protocols.memory import UNCOUNTED_BYTES, RequestMemory, StalledOutput
-from twistedkv.protocols.moves import Moves
 from twistedkv.protocols.porttimers import PortTimers
 from twistedkv.protocols.rpc import Peer
 from twistedkv.protocols.sockets.poller import SUPPORTED, Poller
@@ -48,6 +47,7 @@ from twistedkv.protocols.tls.refusals import HTTP1_REFUSAL
 from twistedkv.protocols.tls.revocation import RevocationWatch
 from twistedkv.scheduling.fairness import Sender
 from twistedkv.scheduling.reactor import Reactor
+from twistedkv.scheduling.transitions import Transitions
 
 SILENCE_TIMEOUT_S: Final = 10.0  # after accepting, or after the TLS handshake
 STOP_TIMEOUT_S: Final = 1.0  # for calls in progress; a standby waits for the end of this process
@@ -66,10 +66,10 @@ class PortState(IntEnum):
     CLOSED = 3
 
 
-MOVES: Final = {
-    PortState.LISTENING: Moves(PortState.CLOSING),
-    PortState.CLOSING: Moves(PortState.DRAINING),
-    PortState.DRAINING: Moves(PortState.CLOSED),
+TRANSITIONS: Final = {
+    PortState.LISTENING: Transitions(PortState.CLOSING),
+    PortState.CLOSING: Transitions(PortState.DRAINING),
+    PortState.DRAINING: Transitions(PortState.CLOSED),
 }
 
 
@@ -469,7 +469,7 @@ class HTTPPort:
         stopped: Deferred[None] = Deferred()
         self._stopped.addCallback(stopped.callback)
         if not self.stopping:
-            self._state = MOVES[self._state][PortState.CLOSING]
+            self._state = TRANSITIONS[self._state][PortState.CLOSING]
             for watch in self._revocations:
                 watch.stopService()
             closed = gatherResults([maybeDeferred(listener.stopListening) for listener in self._listeners])
@@ -478,7 +478,7 @@ class HTTPPort:
         return stopped
 
     def _drain(self, timeout_s: float) -> None:
-        self._state = MOVES[self._state][PortState.DRAINING]
+        self._state = TRANSITIONS[self._state][PortState.DRAINING]
         self._deadline = self.reactor.callLater(timeout_s, self._abort_connections)
         self.timers.watch_deadlines()
         with self.write_batch:
@@ -508,7 +508,7 @@ class HTTPPort:
     def _finish(self) -> None:
         if self._open or self._state is not PortState.DRAINING:
             return
-        self._state = MOVES[self._state][PortState.CLOSED]
+        self._state = TRANSITIONS[self._state][PortState.CLOSED]
         self.timers.stop()
         if self._deadline is not None:
             self._deadline.cancel()

@@ -48,7 +48,7 @@ class Mode(Enum):
     LENDING = "lending"
 
 
-_MOVES: Final[Mapping[Mode, tuple[Mode, ...]]] = {
+_TRANSITIONS: Final[Mapping[Mode, tuple[Mode, ...]]] = {
     Mode.ASKING: (Mode.FOLLOWING, Mode.LENDING),
     Mode.FOLLOWING: (Mode.ASKING, Mode.LENDING),
     Mode.LENDING: (Mode.ASKING,),
@@ -134,7 +134,7 @@ class Refill(RaftNode):
             super().step(message)
 
     def _become(self, mode: Mode) -> None:
-        if mode not in _MOVES[self.mode]:
+        if mode not in _TRANSITIONS[self.mode]:
             raise InvariantError(f"a member that is {self.mode.value} cannot begin {mode.value}")
         self.mode = mode
 

@@ -33,7 +33,7 @@ class State(Enum):
 
 
 # Every state leads to SUSPECTED, because a start can fail at any point, and then begins with an examination.
-MOVES: Final[Mapping[State, tuple[State, ...]]] = {
+TRANSITIONS: Final[Mapping[State, tuple[State, ...]]] = {
     State.SOUND: (State.SUSPECTED,),
     State.SUSPECTED: (State.SUSPECTED, State.SOUND, State.WAITING, State.CATCHING_UP),
     State.WAITING: (State.SUSPECTED, State.SOUND, State.REPLACING, State.CATCHING_UP),
@@ -123,9 +123,9 @@ class Healing:
         """Change the state.
 
         Raises:
-            InvariantError: :data:`MOVES` does not allow it.
+            InvariantError: :data:`TRANSITIONS` does not allow it.
         """
-        if state not in MOVES[self.state]:
+        if state not in TRANSITIONS[self.state]:
             raise InvariantError(f"healing cannot go from {self.state.value} to {state.value}")
         self.state = state
 

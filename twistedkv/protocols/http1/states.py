@@ -5,7 +5,7 @@ from __future__ import annotations
 from enum import IntEnum
 from typing import Final
 
-from twistedkv.protocols.moves import Moves
+from twistedkv.scheduling.transitions import Transitions
 
 
 class HTTP1State(IntEnum):
@@ -25,16 +25,16 @@ class HTTP1State(IntEnum):
 # In Python 3.11, looking up a member in its class takes 0.1 µs.
 IDLE, RECEIVING, UPLOADING, ANSWERING, STREAMING, UPGRADED, DETACHED, CLOSING, CLOSED = HTTP1State
 
-MOVES: Final = {
-    IDLE: Moves(RECEIVING, UPLOADING, ANSWERING, CLOSING, CLOSED),
-    RECEIVING: Moves(ANSWERING, CLOSING, CLOSED),
-    UPLOADING: Moves(ANSWERING, CLOSING, CLOSED),
-    ANSWERING: Moves(IDLE, STREAMING, UPGRADED, CLOSING, CLOSED),
-    STREAMING: Moves(IDLE, DETACHED, CLOSING, CLOSED),
-    UPGRADED: Moves(CLOSING, CLOSED),
-    DETACHED: Moves(CLOSED),
-    CLOSING: Moves(CLOSED),
-    CLOSED: Moves(CLOSED),  # closed by us, and then lost
+TRANSITIONS: Final = {
+    IDLE: Transitions(RECEIVING, UPLOADING, ANSWERING, CLOSING, CLOSED),
+    RECEIVING: Transitions(ANSWERING, CLOSING, CLOSED),
+    UPLOADING: Transitions(ANSWERING, CLOSING, CLOSED),
+    ANSWERING: Transitions(IDLE, STREAMING, UPGRADED, CLOSING, CLOSED),
+    STREAMING: Transitions(IDLE, DETACHED, CLOSING, CLOSED),
+    UPGRADED: Transitions(CLOSING, CLOSED),
+    DETACHED: Transitions(CLOSED),
+    CLOSING: Transitions(CLOSED),
+    CLOSED: Transitions(CLOSED),  # closed by us, and then lost
 }
 READING: Final = frozenset({IDLE, RECEIVING, UPLOADING})  # received data is processed at once
 RESPONDING: Final = frozenset({UPLOADING, ANSWERING, STREAMING})  # a response, or the rest of it, can be sent

@@ -20,7 +20,6 @@ from twisted.python.failure import Failure
 from zope.interface import implementer
 
 from twistedkv.protocols.http1.bodies import InvalidDataError, ResponseHead, chunk
-from twistedkv.protocols.moves import Moves
 from twistedkv.protocols.peer.client import PeerClient, UrlPicker
 from twistedkv.protocols.peer.context import PeerContext
 from twistedkv.protocols.peer.identity import (
@@ -33,6 +32,7 @@ from twistedkv.protocols.peer.identity import (
 from twistedkv.protocols.peer.interfaces import Version
 from twistedkv.protocols.peer.msgappv2 import AppendDecoder, Decoder, Encoder, MessageDecoder, StreamKind
 from twistedkv.raft.messages import Message, MessageType
+from twistedkv.scheduling.transitions import Transitions
 
 READ_TIMEOUT_S: Final = 5.0  # etcd rafthttp/peer.go, ConnReadTimeout
 WRITE_TIMEOUT_S: Final = 5.0  # etcd rafthttp/peer.go, ConnWriteTimeout
@@ -59,7 +59,11 @@ class WriterState(IntEnum):
 
 
 READY, BLOCKED, CLOSED = WriterState
-MOVES: Final = {READY: Moves(BLOCKED, CLOSED), BLOCKED: Moves(READY, CLOSED), CLOSED: Moves(CLOSED)}
+TRANSITIONS: Final = {
+    READY: Transitions(BLOCKED, CLOSED),
+    BLOCKED: Transitions(READY, CLOSED),
+    CLOSED: Transitions(CLOSED),
+}
 
 
 @implementer(IPushProducer)
@@ -135,22 +139,22 @@ class StreamWriter:
     def close(self) -> None:
         """Close the stream; queued messages are lost."""
         if self.open:
-            self._state = MOVES[self._state][CLOSED]
+            self._state = TRANSITIONS[self._state][CLOSED]
             self._waiting.clear()
             self.waiting_bytes = 0
             self.transport.abortConnection()
 
     def pauseProducing(self) -> None:
-        self._state = MOVES[self._state][BLOCKED]
+        self._state = TRANSITIONS[self._state][BLOCKED]
         self._blocked_s = self.now_s
 
     def resumeProducing(self) -> None:
-        self._state = MOVES[self._state][READY]
+        self._state = TRANSITIONS[self._state][READY]
         self._write()
 
     def stopProducing(self) -> None:
         if self.open:
-            self._state = MOVES[self._state][CLOSED]
+            self._state = TRANSITIONS[self._state][CLOSED]
             self.lost()
 
     def _write(self) -> None:

@@ -23,7 +23,7 @@ from twisted.internet.interfaces import (
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
-from twistedkv.protocols.moves import Moves
+from twistedkv.scheduling.transitions import Transitions
 
 MAX_UNREAD_BYTES: Final = 65536  # after this, the other end's producer is paused
 
@@ -37,7 +37,7 @@ class EndState(IntEnum):
 
 
 OPEN, CLOSING, LOST = EndState
-MOVES: Final = {OPEN: Moves(CLOSING), CLOSING: Moves(CLOSING, LOST), LOST: Moves()}
+TRANSITIONS: Final = {OPEN: Transitions(CLOSING), CLOSING: Transitions(CLOSING, LOST), LOST: Transitions()}
 
 
 @implementer(ITransport, IConsumer)
@@ -115,7 +115,7 @@ class LoopbackTransport:
 
     def _close(self) -> None:
         if self._state is not LOST:
-            self._state = MOVES[self._state][CLOSING]
+            self._state = TRANSITIONS[self._state][CLOSING]
             self._schedule()
 
     def _schedule(self) -> None:
@@ -134,7 +134,7 @@ class LoopbackTransport:
             if self._state is CLOSING:
                 self._schedule()
         elif self._state is CLOSING:
-            self._state = MOVES[self._state][LOST]
+            self._state = TRANSITIONS[self._state][LOST]
             self._protocol.connectionLost(Failure(ConnectionDone()))
 
     def _resume_producer(self) -> None:

@@ -37,9 +37,9 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
-from twistedkv.protocols.moves import Moves
 from twistedkv.protocols.sockets.poller import Poller
 from twistedkv.scheduling.fairness import MEMBER, Sender, client_of
+from twistedkv.scheduling.transitions import Transitions
 
 if TYPE_CHECKING:
     from twistedkv.scheduling.reactor import Reactor
@@ -60,12 +60,12 @@ class TransportState(IntEnum):
 
 
 CONNECTING, OPEN, CLOSING, CLOSED, LOST = TransportState
-MOVES: Final = {
-    CONNECTING: Moves(OPEN, LOST),
-    OPEN: Moves(CLOSING, CLOSED, LOST),
-    CLOSING: Moves(CLOSED, LOST),
-    CLOSED: Moves(CLOSED, LOST),
-    LOST: Moves(LOST),
+TRANSITIONS: Final = {
+    CONNECTING: Transitions(OPEN, LOST),
+    OPEN: Transitions(CLOSING, CLOSED, LOST),
+    CLOSING: Transitions(CLOSED, LOST),
+    CLOSED: Transitions(CLOSED, LOST),
+    LOST: Transitions(LOST),
 }
 WRITABLE: Final = frozenset({OPEN, CLOSING})
 
@@ -171,7 +171,7 @@ class DirectTransport(Protocol):
         self._stop_reading()
         self._poller = None  # another connection may now get the same descriptor
         was_connected = self._state in (OPEN, CLOSING, CLOSED)
-        self._state = MOVES[self._state][LOST]
+        self._state = TRANSITIONS[self._state][LOST]
         if self._closing is not None:
             self._closing.cancel()
             self._closing = None
@@ -265,7 +265,7 @@ class DirectTransport(Protocol):
         self.transport.connectionLost(reason)
 
     def _connect_inner(self) -> None:
-        self._state = MOVES[self._state][OPEN]
+        self._state = TRANSITIONS[self._state][OPEN]
         self._guard(self._inner.makeConnection, self)
 
     def _guard(self, call: Callable[..., object], *arguments: object) -> None:
@@ -334,7 +334,7 @@ class DirectTransport(Protocol):
         if self._producer is None:
             self._finish()
         else:
-            self._state = MOVES[self._state][CLOSING]
+            self._state = TRANSITIONS[self._state][CLOSING]
 
     def lose_gently(self) -> None:
         """Close like :meth:`loseConnection`, but let a peer that is still sending read what we have sent.
@@ -353,7 +353,7 @@ class DirectTransport(Protocol):
 
     def _close(self) -> None:
         """Accept no more data."""
-        self._state = MOVES[self._state][CLOSED if OPEN <= self._state <= CLOSED else LOST]
+        self._state = TRANSITIONS[self._state][CLOSED if OPEN <= self._state <= CLOSED else LOST]
 
     def _finish(self) -> None:
         if self._closing is not None:

@@ -28,7 +28,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from twistedkv.protocols.sockets.poller import Poller
-from twistedkv.protocols.sockets.transport import CLOSING, MOVES, OPEN, WRITABLE, DirectTransport, ProtocolFactory
+from twistedkv.protocols.sockets.transport import CLOSING, OPEN, TRANSITIONS, WRITABLE, DirectTransport, ProtocolFactory
 from twistedkv.protocols.tls.certificates import (
     CertificateRules,
     CheckedContext,
@@ -377,7 +377,7 @@ class TLSTransport(DirectTransport):
         if self._producer is None or self._broken is not None:
             self._finish()
         elif self._state is OPEN:
-            self._state = MOVES[OPEN][CLOSING]
+            self._state = TRANSITIONS[OPEN][CLOSING]
             if IHalfCloseableProtocol.providedBy(self._inner):
                 self._guard(self._inner.readConnectionLost)
 

@@ -10,7 +10,7 @@ from twistedkv.errors import InvariantError
 S = TypeVar("S", bound=IntEnum)  # its members are hashed faster than those of an Enum
 
 
-class Moves(dict[S, S]):
+class Transitions(dict[S, S]):
     """The states that may follow one state. Looking up any other raises an InvariantError."""
 
     def __init__(self, *states: S) -> None:

@@ -23,7 +23,13 @@ class MovesTests(SynchronousTestCase):
 
     def test_every_connection_can_end(self) -> None:
         """Each state can be reached from the first and leads to the last, which nothing follows."""
-        for moves in (states.MOVES, transport.MOVES, port.MOVES, streams.MOVES, loopback.MOVES):
+        for moves in (
+            states.TRANSITIONS,
+            transport.TRANSITIONS,
+            port.TRANSITIONS,
+            streams.TRANSITIONS,
+            loopback.TRANSITIONS,
+        ):
             first, *_, last = every = list(type(next(iter(moves))))
             self.assertEqual(self.reachable(moves, first), {each.name for each in every})
             self.assertEqual([each for each in every if last.name not in self.reachable(moves, each)], [])
@@ -32,10 +38,10 @@ class MovesTests(SynchronousTestCase):
     def test_no_way_back(self) -> None:
         """No request follows an upgrade, a detached response or the last response. A closing transport stays so."""
         for state in (states.UPGRADED, states.DETACHED, states.CLOSING):
-            self.assertNotIn("IDLE", self.reachable(states.MOVES, state))
-        self.assertEqual(self.reachable(transport.MOVES, transport.CLOSING), {"CLOSING", "CLOSED", "LOST"})
+            self.assertNotIn("IDLE", self.reachable(states.TRANSITIONS, state))
+        self.assertEqual(self.reachable(transport.TRANSITIONS, transport.CLOSING), {"CLOSING", "CLOSED", "LOST"})
 
     def test_illegal_move(self) -> None:
         """A response cannot begin before a request. The error names the state."""
         with self.assertRaisesRegex(InvariantError, "HTTP1State cannot become STREAMING"):
-            states.MOVES[states.IDLE][states.STREAMING]
+            states.TRANSITIONS[states.IDLE][states.STREAMING]
