@@ -32,6 +32,7 @@ from twistedkv.app.platform import Platform
 from twistedkv.config.options import Config
 from twistedkv.errors import MustStopError
 from twistedkv.pb.etcdserver_pb2 import Metadata
+from twistedkv.scheduling.backoff import Backoff
 from twistedkv.scheduling.periodic import PeriodicCall
 from twistedkv.scheduling.repeatederror import RepeatedError
 from twistedkv.server.etcdfiles.database import SnapshotDamagedError
@@ -149,7 +150,7 @@ class Healer:
     async def _heal(self) -> Loaded:
         if self.healing.is_recurring:
             await self._begin_distrust()
-        retry_s = WAITING_PAUSE_S
+        backoff = Backoff(WAITING_PAUSE_S, MAX_RETRY_S)
         while True:
             await self._examine_until_sure()
             if self._finding.loaded is None:
@@ -159,8 +160,7 @@ class Healer:
             if self._finding.loaded is not None:
                 return self._conclude(self._finding.loaded)
             self.healing.move_to(State.SUSPECTED)
-            await self._pause(retry_s)
-            retry_s = min(2 * retry_s, MAX_RETRY_S)
+            await self._pause(backoff.failed())
 
     def _conclude(self, loaded: Loaded) -> Loaded:
         if self.healing.state is State.CATCHING_UP:

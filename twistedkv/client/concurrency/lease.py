@@ -23,6 +23,7 @@ from twistedkv.pb.rpc_pb2 import (
     LeaseKeepAliveResponse,
     LeaseRevokeRequest,
 )
+from twistedkv.scheduling.backoff import Backoff
 
 _RENEWALS_PER_TTL: Final = 3  # leaves time for another attempt, on another server
 _PAUSE_S: Final = 0.1  # the shortest one between attempts
@@ -182,7 +183,7 @@ class _Renewal:
 
     async def _renew(self) -> LeaseKeepAliveResponse:
         """Ask for a renewal until a server answers, or until the lease may have expired."""
-        clock, pause_s = self._clock, _PAUSE_S
+        clock, backoff = self._clock, Backoff(_PAUSE_S, self._attempt_s / 2)
         until_s = clock.seconds() + self._channel.timeout_s if self._expires_s is None else self._expires_s
         while True:
             asked_s = clock.seconds()
@@ -199,8 +200,7 @@ class _Renewal:
                     await deferLater(clock, max(0.0, until_s - clock.seconds()))
                     return LeaseKeepAliveResponse(ID=self._id)
                 # The pauses grow, to spare a cluster in trouble, and shrink again before the lease expires.
-                await deferLater(clock, max(_PAUSE_S, min(pause_s, (until_s - clock.seconds()) / 2)))
-                pause_s = min(2 * pause_s, self._attempt_s / 2)
+                await deferLater(clock, max(_PAUSE_S, min(backoff.failed(), (until_s - clock.seconds()) / 2)))
             else:
                 self.renewed(asked_s, response.TTL)
                 return response

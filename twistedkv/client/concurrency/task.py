@@ -16,6 +16,7 @@ from twistedkv.client.concurrency.lease import Lease
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.retry import is_lasting
 from twistedkv.errors import Code, KVError, QuotaExceededError
+from twistedkv.scheduling.backoff import Backoff
 from twistedkv.scheduling.deferreds import DeferredGroup
 
 _FIRST_PAUSE_S: Final = 0.1  # after a failed attempt; doubled each time
@@ -43,7 +44,7 @@ class PersistentTask(ABC):
         self._has_tried = False  # an attempt has succeeded or failed
         self._failure: Failure | None = None  # why the work has ended, if it has
         self._waiting = DeferredGroup[None]()  # for the next change
-        self._pause_s = 0.0
+        self._backoff = Backoff(_FIRST_PAUSE_S, _LONGEST_PAUSE_S)
         self._last_error: KVError | None = None
 
     def __repr__(self) -> str:
@@ -121,10 +122,9 @@ class PersistentTask(ABC):
                     _log.warn("cannot {what}, trying again: {error}", what=self._what, error=error)
                 self._last_error, self._has_tried = error, True
                 if isinstance(error, QuotaExceededError):  # it may follow a success in each attempt
-                    self._pause_s = _LONGEST_PAUSE_S
+                    self._backoff.delay_s = _LONGEST_PAUSE_S
                 self._notify()
-            self._pause_s = min(2 * self._pause_s or _FIRST_PAUSE_S, _LONGEST_PAUSE_S)
-            await deferLater(self._channel.reactor, self._pause_s)
+            await deferLater(self._channel.reactor, self._backoff.failed())
 
     def _ends_with(self, error: KVError) -> bool:
         if self._begun:
@@ -140,7 +140,8 @@ class PersistentTask(ABC):
         if self._last_error is not None:
             _log.info("can {what} again", what=self._what)
         self._begun = self._has_tried = True
-        self._pause_s, self._last_error = 0.0, None
+        self._last_error = None
+        self._backoff.reset()
         self._notify()
 
     def _ended(self, failure: Failure) -> None:

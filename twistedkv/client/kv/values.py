@@ -17,6 +17,7 @@ from twistedkv.pb.keys import as_bytes
 from twistedkv.pb.kv_pb2 import KeyValue
 from twistedkv.pb.methods import TXN
 from twistedkv.pb.rpc_pb2 import Compare, PutRequest, RequestOp, TxnRequest
+from twistedkv.scheduling.backoff import backoff_s
 
 T = TypeVar("T")
 
@@ -90,7 +91,7 @@ async def replace_value(
     if attempt >= _ATTEMPTS:
         raise ContentionError
     # By chance, so that rivals do not meet again.
-    await deferLater(channel.reactor, random.uniform(0, min(_FIRST_PAUSE_S * 2**attempt, _LONGEST_PAUSE_S)))
+    await deferLater(channel.reactor, random.uniform(0, backoff_s(_FIRST_PAUSE_S, _LONGEST_PAUSE_S, attempt)))
     return False
 
 

@@ -24,6 +24,7 @@ from twistedkv.pb.rpc_pb2 import (
     WatchRequest,
     WatchResponse,
 )
+from twistedkv.scheduling.backoff import Backoff
 
 T = TypeVar("T")
 
@@ -75,7 +76,7 @@ class Watcher:
         self._stream: StreamingCall[WatchRequest, WatchResponse] | None = None
         self._calling: Deferred[Any] | None = None  # what the iteration waits for, if not for the stream
         self._fragments: WatchResponse | None = None
-        self._pause_s = 0.0
+        self._backoff = Backoff(_FIRST_PAUSE_S, _LONGEST_PAUSE_S)
         self._last_reason = ""
         self._has_warned = False  # of the present outage
 
@@ -91,7 +92,7 @@ class Watcher:
     @property
     def is_connected(self) -> bool:
         """False until it was created, from the loss of its stream until it has resumed, and after its end."""
-        return self._created and not (self._ended or self._pause_s)
+        return self._created and not (self._ended or self._backoff.delay_s)
 
     def cancel(self) -> None:
         """End the watch, and the iteration with it."""
@@ -152,8 +153,8 @@ class Watcher:
             self._calling = None
 
     async def _open(self) -> StreamingCall[WatchRequest, WatchResponse]:
-        if self._pause_s:
-            await deferLater(self._channel.reactor, self._pause_s)
+        if self._backoff.delay_s:
+            await deferLater(self._channel.reactor, self._backoff.delay_s)
         stream = await self._channel.stream(WATCH, require_leader=True)
         stream.send(WatchRequest(create_request=self._request))
         return stream
@@ -195,10 +196,10 @@ class Watcher:
             self._stream.cancel()
             self._stream = None
         self._fragments = None
-        if self._pause_s and not self._has_warned:  # not if the first attempt to resume succeeds
+        if self._backoff.delay_s and not self._has_warned:  # not if the first attempt to resume succeeds
             self._log.warn("cannot watch {key!r}, trying again: {reason}", key=self._name, reason=reason)
             self._has_warned, self._last_reason = True, reason
-        self._pause_s = min(2 * self._pause_s or _FIRST_PAUSE_S, _LONGEST_PAUSE_S)
+        self._backoff.failed()
         if reason != self._last_reason:
             self._log.info("resuming the watch of {key!r}: {reason}", key=self._name, reason=reason)
             self._last_reason = reason
@@ -220,7 +221,8 @@ class Watcher:
         self._fragments = None
         if self._has_warned:
             self._log.info("the watch of {key!r} works again", key=self._name)
-        self._pause_s, self._last_reason, self._has_warned = 0.0, "", False
+        self._backoff.reset()
+        self._last_reason, self._has_warned = "", False
         self._newest = max(self._newest, response.header.revision)
         request = self._request
         if response.created:

@@ -41,6 +41,7 @@ from twistedkv.protocols.grpc.client import Metadata
 from twistedkv.protocols.sockets.writebatch import WriteBatch
 from twistedkv.protocols.tls.contexts import TLSConfig
 from twistedkv.protocols.tls.layer import ClientContext, ReloadingContext
+from twistedkv.scheduling.backoff import Backoff
 
 if TYPE_CHECKING:
     from OpenSSL import SSL
@@ -310,7 +311,7 @@ class Channel:
     ) -> T:
         """Call ``ask`` with a connection, on one server after the other, until it succeeds or time is up."""
         connect_until_s = min(until_s, self.reactor.seconds() + self.connect_timeout_s)
-        pause_s = _FIRST_PAUSE_S
+        backoff = Backoff(_FIRST_PAUSE_S, _LONGEST_PAUSE_S)
         renewed = False
         errors: list[KVError] = []  # of this round
         while True:
@@ -340,11 +341,11 @@ class Channel:
             # A standby refuses calls while it takes over from a server that cannot be reached any more.
             recovering = not all(isinstance(error, ConnectError) for error in errors)
             limit_s = until_s if recovering else connect_until_s
+            pause_s = backoff.failed()
             if hopeless or self.reactor.seconds() + pause_s >= limit_s:
                 raise _summary(errors, self._advice)
             errors.clear()
             await deferLater(self.reactor, pause_s)
-            pause_s = min(2 * pause_s, _LONGEST_PAUSE_S)
 
     def use_new_certificates(self) -> bool:
         """Look for certificates that did not exist before, and use them from now on. Returns whether there are any.

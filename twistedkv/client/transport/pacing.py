@@ -16,11 +16,11 @@ from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.internet.task import deferLater
 
 from twistedkv.errors import RateLimitedError
+from twistedkv.scheduling.backoff import backoff_s
 
 _JITTER: Final = 1.2  # each interval is up to this much longer, so that processes of one user drift apart
 _SHORTEST_INTERVAL_S: Final = 0.0001
 _LONGEST_BACKOFF_S: Final = 1.0
-_MAX_DOUBLINGS: Final = 20
 
 
 @dataclass(eq=False, slots=True)
@@ -44,7 +44,7 @@ class Pacer:
         """Wait for the turn of a refused call. Returns False at ``until_s`` if it has not come by then."""
         clock, interval_s = self._clock, max(error.retry_after_s, _SHORTEST_INTERVAL_S)
         if earlier_refusals:  # other processes use the same limit, and no queue has them all
-            longest_s = min(interval_s * 2 ** min(earlier_refusals, _MAX_DOUBLINGS), _LONGEST_BACKOFF_S)
+            longest_s = backoff_s(interval_s, _LONGEST_BACKOFF_S, earlier_refusals)
             await deferLater(clock, max(min(uniform(0, longest_s), until_s - clock.seconds()), 0))
         left_s = until_s - clock.seconds()
         if left_s <= 0:

@@ -17,6 +17,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from twistedkv.errors import MustStopError
+from twistedkv.scheduling.backoff import Backoff
 from twistedkv.scheduling.deferreds import DeferredGroup
 from twistedkv.scheduling.repeatederror import RepeatedError
 from twistedkv.server.persistence.worker import StorageWorker
@@ -68,7 +69,7 @@ class WriteBehind:
         self._taken_rows = self._taken_bytes = 0  # its part of the backlog; the rest is in the store's buffer
         self._delay: IDelayedCall | None = None  # started by the first dirty(); the buffer is due once it has passed
         self._retry: IDelayedCall | None = None
-        self._retry_s = FIRST_RETRY_S
+        self._backoff = Backoff(FIRST_RETRY_S, MAX_RETRY_S)
         self._stopped = False
         self._wait_for_taken = DeferredGroup[None]()  # fired when _taken is written
         self._wait_for_buffer = DeferredGroup[None]()  # fired when the current buffer is written
@@ -166,7 +167,7 @@ class WriteBehind:
         self.backlog_rows -= self._taken_rows
         self.backlog_bytes -= self._taken_bytes
         self._taken, self._taken_rows, self._taken_bytes = None, 0, 0
-        self._retry_s = FIRST_RETRY_S
+        self._backoff.reset()
         if self.failure.text is not None:
             _log.info("the database accepts writes again")
             self.failure.clear()
@@ -181,8 +182,7 @@ class WriteBehind:
         if self.failure.is_new(error):
             _log.error("writing to the database failed, retrying: {reason}", reason=self.failure.text)
         if not self._stopped:
-            self._retry = self.clock.callLater(self._retry_s, self._try, batch)
-            self._retry_s = min(self._retry_s * 2, MAX_RETRY_S)
+            self._retry = self.clock.callLater(self._backoff.failed(), self._try, batch)
 
     def _fail(self, failure: Failure) -> None:
         if self._stopped:

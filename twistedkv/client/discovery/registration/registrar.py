@@ -98,7 +98,7 @@ class _Registrar(PersistentTask):
                 await self._writer.flush()
             except KVError as error:
                 if is_outage(error):
-                    self._pause_s = min(self._pause_s, _OUTAGE_PAUSE_S / 2)  # which is then doubled
+                    self._backoff.delay_s = min(self._backoff.delay_s, _OUTAGE_PAUSE_S / 2)  # which is then doubled
                 raise
             finally:
                 self._follow_keys()

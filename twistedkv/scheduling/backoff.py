@@ -1,0 +1,37 @@
+"""Exponential backoff for retries and polls.
+
+Twisted's ``backoffPolicy`` is not used: it keeps no state, and importing it adds to the start-up time of ``tkv``.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+_MAX_DOUBLINGS: Final = 40  # prevents an overflow; every delay has reached its maximum by then
+
+
+def backoff_s(first_s: float, max_s: float, doublings: int) -> float:
+    """Return ``first_s`` doubled that many times, but at most ``max_s``."""
+    return min(first_s * (1 << min(doublings, _MAX_DOUBLINGS)), max_s)
+
+
+class Backoff:
+    """The delays between attempts, which double from ``first_s`` to ``max_s``.
+
+    Attributes:
+        delay_s: the current delay, or 0 if no attempt has failed since the last reset.
+    """
+
+    def __init__(self, first_s: float, max_s: float) -> None:
+        self._first_s = first_s
+        self._max_s = max_s
+        self.delay_s = 0.0
+
+    def failed(self) -> float:
+        """Record a failed attempt, and return the delay before the next one."""
+        self.delay_s = backoff_s(self.delay_s, self._max_s, 1) or self._first_s
+        return self.delay_s
+
+    def reset(self) -> None:
+        """Record a successful attempt."""
+        self.delay_s = 0.0
