@@ -3,15 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Final
 
 from twistedkv.admin.facts import ClusterFacts, Finding, Level, MemberFacts, count_votes
 from twistedkv.errors import APPLY_WAITS, DATABASE_FAILS, INSTALLS_SNAPSHOT, LOG_FAILS
 from twistedkv.gocompat.sizes import size_text
-
-# What a member of twistedkv applies without its database. Source: server/persistence/database.py
-MAX_WAITING_ROWS: Final = 50_000
-MAX_WAITING_BYTES: Final = 64 << 20
+from twistedkv.storage.backend import BACKLOG_BYTES, BACKLOG_ROWS
 
 
 def check_stuck(facts: ClusterFacts) -> Iterator[Finding]:
@@ -71,5 +67,5 @@ def _without_database(member: MemberFacts) -> str:
         return "accepts no writes"
     if member.reason_for(APPLY_WAITS):
         return "applies no changes, so its clients should use other members. Afterwards, it catches up automatically"
-    limits = f"{MAX_WAITING_ROWS:,} changes or {size_text(MAX_WAITING_BYTES)}"
+    limits = f"{BACKLOG_ROWS:,} changes or {size_text(BACKLOG_BYTES)}"
     return f"keeps up to {limits} in memory and in its log, and cannot read old revisions"

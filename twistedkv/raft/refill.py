@@ -10,11 +10,10 @@ always enough, because the others need them to elect a leader and to commit: see
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from enum import Enum
 from typing import Final
 
-from twistedkv.errors import InvariantError
 from twistedkv.raft.candidate import RESPONSE_TO
 from twistedkv.raft.confchange import Configuration
 from twistedkv.raft.config import RaftConfig
@@ -23,6 +22,7 @@ from twistedkv.raft.messages import ConfState, Entry, EntryType, HardState, Mess
 from twistedkv.raft.node import RaftNode
 from twistedkv.raft.state import NO_MEMBER
 from twistedkv.raft.validation import is_valid
+from twistedkv.scheduling.transitions import Transitions
 
 # A leader never goes back behind what a member has acknowledged to it. Only a new term makes it forget that.
 TRANSFER_AFTER_HEARTBEATS: Final = 5  # such a leader is asked to hand over; by then, all members have connected
@@ -48,10 +48,10 @@ class Mode(Enum):
     LENDING = "lending"
 
 
-_TRANSITIONS: Final[Mapping[Mode, tuple[Mode, ...]]] = {
-    Mode.ASKING: (Mode.FOLLOWING, Mode.LENDING),
-    Mode.FOLLOWING: (Mode.ASKING, Mode.LENDING),
-    Mode.LENDING: (Mode.ASKING,),
+_TRANSITIONS: Final = {
+    Mode.ASKING: Transitions(Mode.FOLLOWING, Mode.LENDING),
+    Mode.FOLLOWING: Transitions(Mode.ASKING, Mode.LENDING),
+    Mode.LENDING: Transitions(Mode.ASKING),
 }
 
 
@@ -134,9 +134,7 @@ class Refill(RaftNode):
             super().step(message)
 
     def _become(self, mode: Mode) -> None:
-        if mode not in _TRANSITIONS[self.mode]:
-            raise InvariantError(f"a member that is {self.mode.value} cannot begin {mode.value}")
-        self.mode = mode
+        self.mode = _TRANSITIONS[self.mode][mode]
 
     # --- asking and following ----------------------------------------------------------------------
 

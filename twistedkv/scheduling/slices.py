@@ -1,7 +1,7 @@
 """Work that is done in slices, so that no request holds up a member however large it is.
 
 Work whose size a client chooses is a generator, :data:`Steps`, which yields after each slice and returns its result.
-It needs no clock and no reactor. :class:`twistedkv.scheduling.turns.Slicer` runs it, and lets other work run between the slices.
+It needs no clock and no reactor. :class:`~.turns.Slicer` runs it, and lets other work run between the slices.
 """
 
 from __future__ import annotations

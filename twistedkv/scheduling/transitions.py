@@ -1,13 +1,13 @@
-"""The table of moves of a state machine."""
+"""Checked transitions of state machines: ``state = TRANSITIONS[state][next_state]``."""
 
 from __future__ import annotations
 
-from enum import IntEnum
+from enum import Enum
 from typing import TypeVar
 
 from twistedkv.errors import InvariantError
 
-S = TypeVar("S", bound=IntEnum)  # its members are hashed faster than those of an Enum
+S = TypeVar("S", bound=Enum)  # use an IntEnum on a hot path; its members are hashed faster
 
 
 class Transitions(dict[S, S]):

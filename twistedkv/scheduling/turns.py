@@ -1,4 +1,4 @@
-"""Shares the reactor's turns between work that runs in slices (:mod:`twistedkv.scheduling.slices`) and everything else."""
+"""Shares the reactor's turns between work that runs in slices (:mod:`.slices`) and everything else."""
 
 from __future__ import annotations
 

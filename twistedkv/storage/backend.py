@@ -23,6 +23,10 @@ SUB_BITS = 22
 SUB_MASK = (1 << SUB_BITS) - 1
 MAX_MAIN = (1 << (63 - SUB_BITS)) - 1
 
+# A member stops applying entries while more than this waits to be written to its database.
+BACKLOG_ROWS = 50_000
+BACKLOG_BYTES = 64 << 20
+
 
 def pack(main: int, sub: int = 0) -> int:
     """Pack revision (main, sub)."""

@@ -9,10 +9,10 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.facts import member, probe_of
+from twistedkv.admin import stuck
 from twistedkv.admin.checks import Level, examine
 from twistedkv.admin.facts import ClusterFacts, MemberFacts
 from twistedkv.admin.probe import STANDBY_WAITS, Metrics, Probe, skew_s
-from twistedkv.admin.stuck import MAX_WAITING_BYTES, MAX_WAITING_ROWS
 from twistedkv.client.transport.endpoints import Endpoint
 from twistedkv.errors import APPLY_WAITS, DATABASE_FAILS, INSTALLS_SNAPSHOT, LOG_FAILS, MEMBER_WAITS
 from twistedkv.pb.rpc_pb2 import CORRUPT, NOSPACE, AlarmMember, DowngradeInfo, ResponseHeader
@@ -151,7 +151,7 @@ class CheckTests(SynchronousTestCase):
         self.assertEqual(text, "problem: the database of m1 rejects writes: connection refused")
         text = self.found_one(member(1, errors=[DATABASE_FAILS]), member(2), member(3))
         self.assertEqual(text, "problem: the database of m1 rejects writes: see its log")
-        self.assertEqual((MAX_WAITING_ROWS, MAX_WAITING_BYTES), (BACKLOG_ROWS, BACKLOG_BYTES))
+        self.assertEqual((stuck.BACKLOG_ROWS, stuck.BACKLOG_BYTES), (BACKLOG_ROWS, BACKLOG_BYTES))
 
     def test_write_ahead_log(self) -> None:
         """A member that cannot write its log is named, with the reason."""

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import errno
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from enum import Enum
 from typing import Final, NamedTuple
 
 from twisted.logger import Logger
 
-from twistedkv.errors import InvariantError, MustStopError
+from twistedkv.errors import MustStopError
+from twistedkv.scheduling.transitions import Transitions
 from twistedkv.storage.backend import DamagedError, DatabaseUnavailableError, UnreadableError
 from twistedkv.storage.encryption.sources import KeysUnavailableError
 from twistedkv.storage.mvcc.fetching import RowsGoneError
@@ -33,12 +34,12 @@ class State(Enum):
 
 
 # Every state leads to SUSPECTED, because a start can fail at any point, and then begins with an examination.
-TRANSITIONS: Final[Mapping[State, tuple[State, ...]]] = {
-    State.SOUND: (State.SUSPECTED,),
-    State.SUSPECTED: (State.SUSPECTED, State.SOUND, State.WAITING, State.CATCHING_UP),
-    State.WAITING: (State.SUSPECTED, State.SOUND, State.REPLACING, State.CATCHING_UP),
-    State.REPLACING: (State.SUSPECTED, State.CATCHING_UP),
-    State.CATCHING_UP: (State.SUSPECTED, State.SOUND),
+TRANSITIONS: Final = {
+    State.SOUND: Transitions(State.SUSPECTED),
+    State.SUSPECTED: Transitions(State.SUSPECTED, State.SOUND, State.WAITING, State.CATCHING_UP),
+    State.WAITING: Transitions(State.SUSPECTED, State.SOUND, State.REPLACING, State.CATCHING_UP),
+    State.REPLACING: Transitions(State.SUSPECTED, State.CATCHING_UP),
+    State.CATCHING_UP: Transitions(State.SUSPECTED, State.SOUND),
 }
 
 
@@ -125,9 +126,7 @@ class Healing:
         Raises:
             InvariantError: :data:`TRANSITIONS` does not allow it.
         """
-        if state not in TRANSITIONS[self.state]:
-            raise InvariantError(f"healing cannot go from {self.state.value} to {state.value}")
-        self.state = state
+        self.state = TRANSITIONS[self.state][state]
 
     def suspect(self, reason: str) -> None:
         """The database must be examined before the member uses it again."""

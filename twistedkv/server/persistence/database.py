@@ -25,15 +25,23 @@ from twistedkv.server.persistence.worker import StorageWorker
 from twistedkv.server.persistence.writebehind import WriteBehind
 from twistedkv.state.apply import META_APPLIED_INDEX, META_APPLIED_TERM, Applier
 from twistedkv.state.v2.records import count_changes, record_changes
-from twistedkv.storage.backend import Backend, BackendError, Batch, Bucket, DatabaseUnavailableError, Size, main_of
+from twistedkv.storage.backend import (
+    BACKLOG_BYTES,
+    BACKLOG_ROWS,
+    Backend,
+    BackendError,
+    Batch,
+    Bucket,
+    DatabaseUnavailableError,
+    Size,
+    main_of,
+)
 from twistedkv.storage.capabilities import Capabilities
 from twistedkv.storage.keyring import Keyring
 from twistedkv.storage.mvcc.fetching import Query, read_unless_compacted
 from twistedkv.storage.mvcc.moment import META_LAST_VALUE, add_marks
 from twistedkv.storage.mvcc.store import META_LIVE
 
-BACKLOG_ROWS = 50_000  # if more rows than this wait to be written, applying pauses
-BACKLOG_BYTES = 64 << 20
 MAX_CALLS = 4096  # of run_after_flush() that wait or run
 STALLED_S = 60.0  # a database that accepts no changes for longer makes the member not ready
 SILENT_S = 5.0  # clients stop waiting for a database that has answered no call for this long

@@ -24,7 +24,7 @@ from twistedkv.app.pki.cluster.others import OtherMembers
 from twistedkv.app.pki.cluster.ownfiles import OwnFiles
 from twistedkv.app.pki.cluster.trust import Trust, refusal
 from twistedkv.app.pki.files.directory import CertificateFileError
-from twistedkv.errors import InvariantError, KVError, StoppedError
+from twistedkv.errors import KVError, StoppedError
 from twistedkv.pb.certificates_pb2 import STEADY
 from twistedkv.scheduling.deferreds import DeferredGroup, first_of
 from twistedkv.scheduling.periodic import PeriodicTask
@@ -42,34 +42,12 @@ _log = Logger()
 
 
 class State(Enum):
-    """What a keeper is doing. It rests in the first four states; a *step* leads through the others."""
+    """Whether a member's certificates agree with the registry. A *step* is one attempt to reconcile them."""
 
     EXCLUDED = auto()  # the member's options do not let it follow a register
-    OUTDATED = auto()  # a step is due: something has changed since the last one began, or that one has failed
+    OUTDATED = auto()  # a step is due or running; one that fails or is cancelled is repeated from its beginning
     UNMANAGED = auto()  # there is no register for this member's CA
     CURRENT = auto()  # the files, the register and the member's report agree
-
-    BEGINNING = auto()  # the leader begins the register if the CA is due
-    UPDATING = auto()  # fetches the keys of the CAs, and changes the files
-    REPLACING_LOST = auto()  # the leader creates another new CA, because the key of the first one is lost
-    SHARING = auto()  # gives a standby the CAs; before the report, which lets the replacement go on
-    REPORTING = auto()  # records the member's progress and the certificates that it has seen
-    LEADING = auto()  # the leader advances the replacement of the CA, and forgets what has expired
-
-
-# A step that fails or is cancelled goes back to OUTDATED, and the next interval repeats it from its beginning.
-MOVES: Final[dict[State, tuple[State, ...]]] = {
-    State.EXCLUDED: (),
-    State.OUTDATED: (State.UNMANAGED, State.BEGINNING, State.UPDATING),
-    State.UNMANAGED: (State.OUTDATED,),
-    State.CURRENT: (State.OUTDATED,),
-    State.BEGINNING: (State.UNMANAGED, State.OUTDATED),
-    State.UPDATING: (State.SHARING, State.REPLACING_LOST, State.OUTDATED),
-    State.REPLACING_LOST: (State.OUTDATED,),
-    State.SHARING: (State.REPORTING, State.OUTDATED),
-    State.REPORTING: (State.CURRENT, State.LEADING, State.OUTDATED),
-    State.LEADING: (State.CURRENT, State.OUTDATED),
-}
 
 
 @dataclass(frozen=True, slots=True)
@@ -205,49 +183,29 @@ class Keeper(PeriodicTask, Collector):
             await self._step()
 
     async def _step(self) -> None:
-        self._become_outdated()
+        self.state = State.OUTDATED
         self._stepped_in = self._situation()  # before the step, so that a change during it causes another one
-        try:
-            if self._trust.is_managed:
-                await self._step_with_register()
-            else:
-                await self._step_without_register()
-        except Exception:
-            self._become_outdated()
-            raise
+        if not self._trust.is_managed:
+            if self._is_leader():
+                await self._duties.begin_if_due()
+            self.state = State.UNMANAGED
+            return
 
-    async def _step_without_register(self) -> None:
-        if self._is_leader():
-            self._move(State.BEGINNING)
-            await self._duties.begin_if_due()
-        self._move(State.UNMANAGED)
-
-    async def _step_with_register(self) -> None:
         authority = self._register.authority  # the register may get another one while this step waits
-
-        self._move(State.UPDATING)
         keys = await self._own.update(authority)
         if keys is Keys.NEW_ONE_LOST and self._is_leader():
-            self._move(State.REPLACING_LOST)
             await self._duties.create_authority()
-            self._move(State.OUTDATED)
             return
         if keys is not Keys.COMPLETE:
             raise refusal(
                 "no other member has sent the CA's key yet; if none has it, run `tkv certs adopt DIRECTORY`, or, if it "
                 "is lost, `tkv certs rotate-ca --force`"
             )
-
-        self._move(State.SHARING)
-        await self._own.share(authority)
-
-        self._move(State.REPORTING)
+        await self._own.share(authority)  # with a standby; before the report, which lets a rotation go on
         await self._reporter.report(authority)
-
         if self._is_leader():
-            self._move(State.LEADING)
             await self._duties.lead()
-        self._move(State.CURRENT)
+        self.state = State.CURRENT
 
     def _situation(self) -> _Situation:
         period_s = _DATES_S if self._register.authority.stage == STEADY else _STAGE_S
@@ -256,12 +214,3 @@ class Keeper(PeriodicTask, Collector):
             period=int(self._wall_s() // period_s),
             is_leader=self._is_leader(),
         )
-
-    def _become_outdated(self) -> None:
-        if self.state is not State.OUTDATED:
-            self._move(State.OUTDATED)
-
-    def _move(self, state: State) -> None:
-        if state not in MOVES[self.state]:
-            raise InvariantError(f"the keeper of certificates cannot move from {self.state.name} to {state.name}")
-        self.state = state

@@ -154,9 +154,10 @@ class StepTests(KeeperCase):
 
     def hang(self) -> None:
         """Let the next step wait forever."""
-        self.share = Deferred
+        self.sharing = []
+        self.share = lambda: self.sharing.append(Deferred()) or self.sharing[-1]
         self.answer("Rotate", ROTATE)
-        self.until(lambda: self.keeper.state is State.SHARING)
+        self.until(lambda: self.sharing)
 
     def test_rests(self) -> None:
         """While nothing changes, a keeper makes no step. A new client causes one."""
@@ -177,7 +178,7 @@ class StepTests(KeeperCase):
         self.hang()
         self.writer(1).propose([revocation(self.register.issued(id_of(self.shop)))])
         self.run_for(INTERVAL_S)
-        self.assertIs(self.keeper.state, State.SHARING)
+        self.assertEqual([sharing.called for sharing in self.sharing], [False])
         self.assertIn("revoked", self.contexts[1].current().rules.violation([self.shop]))
 
     def test_stop_while_a_step_hangs(self) -> None:

@@ -88,9 +88,10 @@ class ConfirmationTests(_Case):
 
     def test_while_a_step_hangs(self) -> None:
         """The command does not wait for a keeper that is stuck, and knows the clients that it has not recorded."""
-        self.share = Deferred
+        sharing = []
+        self.share = lambda: sharing.append(Deferred()) or sharing[-1]
         self.answer("Rotate", pb.RotateRequest())
-        self.until(lambda: self.keepers[1].state is State.SHARING)
+        self.until(lambda: sharing and self.keepers[1].state is State.OUTDATED)
         ann = read_certificate(issue_user_certificate(self.directory / "ca", "ann", None, now=BEGIN))
         self.seen[1].saw(ann.public_bytes(DER))
         self.assertEqual(self.outcomes(pb.RevokeRequest(name="ann")), [CONFIRMED] * 3)
