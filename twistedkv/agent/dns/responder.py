@@ -16,9 +16,9 @@ from twisted.names import dns
 from twisted.protocols.basic import Int16StringReceiver
 from twisted.protocols.policies import TimeoutMixin
 
+from twistedkv.agent.dns.answers import Name, Trail, Zone
 from twistedkv.agent.dns.hosts import Hosts, LookUp
 from twistedkv.agent.dns.wire import HEADER, TTL_S, Answer, Query, encoded_name, response
-from twistedkv.agent.dns.zone import Name, Trail, Zone
 from twistedkv.client.discovery.catalog import Catalog
 
 MAX_PUBLIC_BYTES: Final = 1232  # fits into one packet on any IPv6 path

@@ -15,8 +15,8 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.web.resource import Resource
 from twisted.web.server import Request, Site
 
-from twistedkv.agent.consul.resource import DEFAULT_DATACENTER, ConsulAPI
 from twistedkv.agent.http.blocking import MAX_WAIT_S, BlockingQueries
+from twistedkv.agent.http.consul.resource import DEFAULT_DATACENTER, ConsulAPI
 from twistedkv.agent.http.replies import IDLE_S, reply
 from twistedkv.client.discovery.catalog import Catalog
 from twistedkv.client.discovery.instances import Instance

@@ -4,10 +4,10 @@
 signals on, ``reaping.py`` collects orphans, and ``companions.py`` has two small processes that see what tkv cannot.
 """
 
-from twistedkv.agent.supervisor.options import signal_group_option
 from twistedkv.agent.supervisor.program import KILL_AFTER_S, STOP_SIGNALS, Program, find_program
 from twistedkv.agent.supervisor.reaping import reaping_orphans
 from twistedkv.agent.supervisor.signals import SignalInbox, run_program, run_until
+from twistedkv.cli.services.options import signal_group_option
 
 __all__ = [
     "KILL_AFTER_S",

@@ -19,9 +19,9 @@ from typing import Any, Final
 from twisted.internet.defer import Deferred, succeed
 from twisted.internet.task import deferLater
 
+from twistedkv.agent.reads import Attempts, say
 from twistedkv.agent.supervisor import KILL_AFTER_S, STOP_SIGNALS, Program, SignalInbox
 from twistedkv.agent.supervisor.readiness import Readiness
-from twistedkv.cli.services.following import Attempts, say
 from twistedkv.client.concurrency.lease import Lease
 from twistedkv.client.concurrency.lock import Lock, LockLostError
 from twistedkv.client.kv.txn import Key

@@ -16,8 +16,8 @@ import yaml
 from jinja2 import Undefined
 
 from twistedkv.agent.http.catalog import described
+from twistedkv.agent.reads import text_of
 from twistedkv.cli.failures import CommandError
-from twistedkv.cli.services.following import text_of
 from twistedkv.client.discovery.instances import Instance
 
 

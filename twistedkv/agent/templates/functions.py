@@ -7,10 +7,10 @@ from collections.abc import Callable, Sequence
 from functools import lru_cache
 from typing import Final
 
+from twistedkv.agent.reads import say, text_of
 from twistedkv.agent.templates.filters import value_of
 from twistedkv.cli.failures import CommandError
 from twistedkv.cli.kv.prefixes import slash_advice
-from twistedkv.cli.services.following import say, text_of
 from twistedkv.cli.terminal import printable
 from twistedkv.client.discovery.instances import Instance, is_service_name
 from twistedkv.keyspace.prefixes import Neighbours

@@ -10,11 +10,11 @@ from twisted.internet.defer import Deferred, DeferredQueue
 from twisted.internet.task import deferLater
 from twisted.internet.threads import blockingCallFromThread
 
+from twistedkv.agent.reads import Attempts, Reading, say
 from twistedkv.agent.supervisor.readiness import notify_ready
 from twistedkv.agent.templates import Functions, Template
 from twistedkv.agent.templates.output import Output
 from twistedkv.cli.failures import CommandError, file_error
-from twistedkv.cli.services.following import Attempts, Reading, say
 from twistedkv.client.discovery.catalog import Catalog
 from twistedkv.client.discovery.checks import in_thread
 from twistedkv.client.discovery.contact import Probe

@@ -11,9 +11,9 @@ import click
 
 from twistedkv.admin.ages import age_text
 from twistedkv.agent.http.catalog import described_status
+from twistedkv.agent.reads import log_to_terminal, say
 from twistedkv.cli.command import Command, settings
 from twistedkv.cli.failures import CommandError
-from twistedkv.cli.services.following import log_to_terminal, say
 from twistedkv.cli.session import connected
 from twistedkv.cli.terminal import printable, show_table
 from twistedkv.client.discovery.instances import SERVICES, is_service_name

@@ -9,11 +9,11 @@ import click
 from twisted.internet.task import deferLater
 
 from twistedkv.agent.http.catalog import described_status
+from twistedkv.agent.reads import say
 from twistedkv.cli.command import Command
 from twistedkv.cli.failures import CommandError, as_command_error
 from twistedkv.cli.failures import Status as ExitStatus
 from twistedkv.cli.output import show
-from twistedkv.cli.services.following import say
 from twistedkv.cli.services.listing import reading_instances, service_name
 from twistedkv.cli.session import connected
 from twistedkv.cli.terminal import printable

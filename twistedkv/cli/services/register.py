@@ -12,13 +12,13 @@ from click.core import ParameterSource
 from twisted.internet.defer import Deferred
 from twisted.internet.task import deferLater
 
+from twistedkv.agent.reads import Wait, log_to_terminal, stop_timeout_option
 from twistedkv.agent.servicefile import ServiceFile, instance_with_port
 from twistedkv.agent.supervisor import Program, SignalInbox, find_program, run_until, signal_group_option
 from twistedkv.agent.supervisor.readiness import notify_ready, withholding_readiness
 from twistedkv.cli.command import Command, arguments_after_dashes
 from twistedkv.cli.failures import Status, as_command_error
 from twistedkv.cli.options import Duration
-from twistedkv.cli.services.following import Wait, log_to_terminal, stop_timeout_option
 from twistedkv.cli.session import connected
 from twistedkv.client.discovery.checks import Check
 from twistedkv.client.discovery.registration import Offer, Registrations

@@ -11,18 +11,18 @@ from pathlib import Path
 import click
 from twisted.internet.defer import Deferred, DeferredQueue
 
+from twistedkv.agent.reads import (
+    Wait,
+    log_to_terminal,
+    program_argument,
+    settle_option,
+)
 from twistedkv.agent.supervisor import SignalInbox, find_program, run_until
 from twistedkv.agent.templates import Template
 from twistedkv.agent.templates.output import Output
 from twistedkv.agent.templates.renderer import follow, render_once
 from twistedkv.cli.command import Command
 from twistedkv.cli.failures import CommandError, Status
-from twistedkv.cli.services.following import (
-    Wait,
-    log_to_terminal,
-    program_argument,
-    settle_option,
-)
 from twistedkv.cli.session import connected
 from twistedkv.client.transport.channel import Channel
 

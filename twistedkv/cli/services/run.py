@@ -14,11 +14,7 @@ import click
 from twisted.internet.defer import Deferred
 from twisted.internet.task import deferLater
 
-from twistedkv.agent.supervisor import SignalInbox, find_program, run_program, signal_group_option
-from twistedkv.agent.supervisor.restarts import SPREAD_PAUSES, Supervisor, Timing, Turn, group_of
-from twistedkv.cli.command import Command
-from twistedkv.cli.failures import CommandError, Status
-from twistedkv.cli.services.following import (
+from twistedkv.agent.reads import (
     Attempts,
     Reading,
     Wait,
@@ -29,6 +25,10 @@ from twistedkv.cli.services.following import (
     stop_timeout_option,
     text_of,
 )
+from twistedkv.agent.supervisor import SignalInbox, find_program, run_program, signal_group_option
+from twistedkv.agent.supervisor.restarts import SPREAD_PAUSES, Supervisor, Timing, Turn, group_of
+from twistedkv.cli.command import Command
+from twistedkv.cli.failures import CommandError, Status
 from twistedkv.cli.session import run_connected
 from twistedkv.cli.terminal import printable
 from twistedkv.client.transport.channel import Channel

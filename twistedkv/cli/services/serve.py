@@ -12,14 +12,14 @@ import click
 from twisted.internet.defer import Deferred
 from twisted.internet.error import CannotListenError
 
-from twistedkv.agent.consul.resource import datacenter_option
 from twistedkv.agent.http.catalog import CatalogSite
-from twistedkv.agent.http.connections import LimitedFactory, reserve_descriptors
+from twistedkv.agent.http.consul.resource import datacenter_option
+from twistedkv.agent.listening import LimitedFactory, reserve_descriptors
+from twistedkv.agent.reads import log_to_terminal, say
 from twistedkv.agent.supervisor import SignalInbox, run_until
 from twistedkv.agent.supervisor.readiness import notify_ready
 from twistedkv.cli.command import Command
 from twistedkv.cli.failures import CommandError, Status
-from twistedkv.cli.services.following import log_to_terminal, say
 from twistedkv.cli.services.listing import reading_instances
 from twistedkv.cli.session import connected
 from twistedkv.client.discovery.catalog import Catalog

@@ -5,9 +5,9 @@ from __future__ import annotations
 import random
 
 from tests.support.memorycluster import MemoryClusterCase
+from twistedkv.agent import reads
 from twistedkv.agent.supervisor import restarts
 from twistedkv.agent.supervisor.restarts import MAX_OUTAGE_S, Turn, group_of
-from twistedkv.cli.services import following
 from twistedkv.client import Client
 from twistedkv.errors import PermissionDeniedError
 from twistedkv.pb.methods import LEASE_LEASES, LEASE_REVOKE, TXN
@@ -21,7 +21,7 @@ class TurnTests(MemoryClusterCase):
     def setUp(self) -> None:
         super().setUp()
         self.said: list[object] = []
-        for module in following, restarts:
+        for module in reads, restarts:
             self.patch(module, "say", self.said.append)
         self.kv = Client.over(self.channel(9))
         self.turns: list[Turn] = []

@@ -15,7 +15,7 @@ from zlib import crc32
 
 import orjson
 
-from twistedkv.agent.consul.records import Part, Record, is_shown, node_in_state
+from twistedkv.agent.http.consul.records import Part, Record, is_shown, node_in_state
 from twistedkv.client.discovery.catalog import Catalog
 from twistedkv.client.discovery.statuses import Status
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 import os
 
 from tests.support.memorycommands import MemoryCommandCase
+from twistedkv.agent import reads
+from twistedkv.agent.reads import MAX_SETTLE_S, Reading
 from twistedkv.cli.failures import CommandError
-from twistedkv.cli.services import following
-from twistedkv.cli.services.following import MAX_SETTLE_S, Reading
 from twistedkv.cli.services.run import Variables, variables_of
 
 
@@ -80,7 +80,7 @@ class VariableTests(MemoryCommandCase):
     def test_only_valid_changes(self) -> None:
         """The same value again and an invalid value are no change; the next valid one is."""
         said: list[object] = []
-        self.patch(following, "say", said.append)
+        self.patch(reads, "say", said.append)
         source = Variables(self.channel(), ["a/"], [])
         self.put("a/b", "1")
         changed = self.begin(source.other_than(self.run_now(source.read()), 0.1))

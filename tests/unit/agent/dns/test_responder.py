@@ -17,7 +17,7 @@ from twisted.names import dns
 
 from tests.support.logs import logged_warnings
 from tests.support.servedcatalog import ServedCatalogCase
-from twistedkv.agent.dns import hosts, zone
+from twistedkv.agent.dns import answers, hosts
 from twistedkv.agent.dns.responder import Responder, TCPResponder
 from twistedkv.agent.dns.wire import Address
 from twistedkv.client.discovery.catalog import Catalog
@@ -230,8 +230,8 @@ class SizeTests(DNSCase):
 
     def test_names_of_targets(self) -> None:
         """HAProxy asks for each of them after a change. That takes one pass over the service, not one for each."""
-        instances, hosts_seen, label = self.add_many(50), [], zone._label
-        self.patch(zone, "_label", lambda host: hosts_seen.append(host) or label(host))
+        instances, hosts_seen, label = self.add_many(50), [], answers._label
+        self.patch(answers, "_label", lambda host: hosts_seen.append(host) or label(host))
         for each in instances:
             self.assertEqual(self.addresses(f"{each.host.replace('.', '-')}.{DB}"), [each.host])
         self.assertEqual(len(hosts_seen), 50)
@@ -330,7 +330,7 @@ class NameTests(DNSCase):
 
     def test_number_of_indexed_services(self) -> None:
         """A service that was dropped at the limit is indexed again."""
-        self.patch(zone, "MAX_INDEXED_SERVICES", 1)
+        self.patch(answers, "MAX_INDEXED_SERVICES", 1)
         names = (f"primary.{DB}", f"v2.{WEB}", f"replica.{DB}")
         self.assertEqual([self.addresses(each) for each in names], [["10.0.1.1"], ["10.0.0.5"], ["10.0.1.2"]])
 

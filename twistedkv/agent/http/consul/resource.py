@@ -18,10 +18,10 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.web.resource import Resource
 from twisted.web.server import Request
 
-from twistedkv.agent.consul.answers import Answers, Kind, Selection, Topic, indented
-from twistedkv.agent.consul.query import Query, Refusal
-from twistedkv.agent.consul.records import agent
 from twistedkv.agent.http.blocking import BlockingQueries
+from twistedkv.agent.http.consul.answers import Answers, Kind, Selection, Topic, indented
+from twistedkv.agent.http.consul.query import Query, Refusal
+from twistedkv.agent.http.consul.records import agent
 from twistedkv.agent.http.replies import reply
 from twistedkv.client.discovery.catalog import Catalog
 

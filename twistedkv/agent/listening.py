@@ -13,7 +13,7 @@ from typing import Any, Final
 from twisted.internet.protocol import Factory
 from twisted.protocols.policies import WrappingFactory
 
-from twistedkv.cli.services.following import say
+from twistedkv.agent.reads import say
 
 MAX_HTTP_CONNECTIONS: Final = 10_000
 MAX_DNS_CONNECTIONS: Final = 1000

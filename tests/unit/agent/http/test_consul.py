@@ -12,8 +12,8 @@ from twisted.python.failure import Failure
 
 from tests.support.memorycommands import MemoryCommandCase
 from tests.support.statuses import gone, registered
-from twistedkv.agent.consul.answers import Answers, Kind, Selection, Topic
 from twistedkv.agent.http.catalog import CatalogSite
+from twistedkv.agent.http.consul.answers import Answers, Kind, Selection, Topic
 from twistedkv.client.discovery import catalog as catalog_module
 from twistedkv.client.discovery.catalog import Catalog
 from twistedkv.client.discovery.instances import Instance
