@@ -1,6 +1,7 @@
-"""Limits the connections of clients, so that they leave file descriptors for the connection to the cluster.
+"""The base class of the DNS and HTTP servers, which opens their ports and limits their connections.
 
-Prometheus holds one connection for each service, and systemd allows a program only 1,024 descriptors unless it asks.
+Clients must leave file descriptors for the connection to the cluster. Prometheus holds one connection for each service,
+and systemd allows a program only 1,024 descriptors unless it asks.
 """
 
 from __future__ import annotations
@@ -10,14 +11,18 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, Final
 
+from twisted.application.service import Service
+from twisted.internet.defer import Deferred, gatherResults, maybeDeferred
 from twisted.internet.protocol import Factory
 from twisted.protocols.policies import WrappingFactory
 
-from twistedkv.agent.reads import say
+from twistedkv.agent.messages import say
+from twistedkv.scheduling.reactor import Reactor
 
 MAX_HTTP_CONNECTIONS: Final = 10_000
 MAX_DNS_CONNECTIONS: Final = 1000
 
+_BACKLOG: Final = 1024  # all clients come back at once after a restart
 _OWN_DESCRIPTORS: Final = 64  # for the cluster, certificates, and look-ups of host names
 
 
@@ -66,3 +71,30 @@ class LimitedFactory(WrappingFactory):
             advice = "raise the limit of open files, or divide the clients among several servers"
             say(f"refusing connections for {self._protocol_name}, because {self._limit} are open; {advice}")
         return None
+
+
+class ListeningService(Service):
+    """Listens on a TCP port while it runs. ``startService`` raises CannotListenError.
+
+    Attributes:
+        address: the IP address and the port. The start replaces port 0 by the one that the system has chosen.
+    """
+
+    def __init__(self, reactor: Reactor, address: tuple[str, int], max_connections: int, factory: Factory[Any]) -> None:
+        self.address = address
+        self._reactor: Any = reactor  # Twisted's annotations of ports and factories are too narrow
+        self._factory = LimitedFactory(factory, max_connections, str(self.name))
+        self._ports: list[Any] = []
+
+    def startService(self) -> None:
+        host, number = self.address
+        port = self._reactor.listenTCP(number, self._factory, _BACKLOG, host)
+        self._ports.append(port)
+        self.address = (host, port.getHost().port)
+        super().startService()
+
+    def stopService(self) -> Deferred[Any]:
+        """Close the ports, also those of a start that has failed halfway."""
+        super().stopService()
+        ports, self._ports = self._ports, []
+        return gatherResults([maybeDeferred(port.stopListening) for port in ports])

@@ -1,90 +1,26 @@
-"""What ``render`` and ``run`` share: reading keys at one revision, and waiting for their changes."""
+"""Reads keys at one revision, and waits until one of the keys that were read has changed."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, Final, NamedTuple
 
-import click
 from twisted.internet.defer import Deferred
 from twisted.internet.task import deferLater
-from twisted.logger import LogEvent, LogLevel, formatEvent, globalLogBeginner
 
-from twistedkv.cli.command import arguments_after_dashes, settings
-from twistedkv.cli.failures import CommandError
-from twistedkv.cli.options import Duration
-from twistedkv.cli.terminal import printable
+from twistedkv.agent.errors import CommandError
+from twistedkv.agent.retries import PAUSES_S
 from twistedkv.client.kv.rangereader import RangeReader
 from twistedkv.client.kv.watcher import Watcher
 from twistedkv.client.transport.channel import Channel
-from twistedkv.client.transport.renewal import RENEWAL_LOG
-from twistedkv.config.redaction import without_secrets
 from twistedkv.errors import KVError, PermissionDeniedError
+from twistedkv.keyspace.printable import printable
 from twistedkv.pb.keys import prefix_range
 from twistedkv.pb.rpc_pb2 import WatchCreateRequest
 from twistedkv.scheduling.deferreds import first_of
-from twistedkv.scheduling.repeatederror import RepeatedError
 
 MAX_SETTLE_S: Final = 5.0  # keys that keep changing are used after this time, or four times --settle if that is longer
-_PAUSES_S: Final = (1.0, 2.0, 4.0, 8.0, 15.0)  # before each further attempt
-
-
-class Wait(Duration):
-    """A duration that is not negative."""
-
-    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
-        seconds = super().convert(value, param, ctx)
-        if seconds < 0:
-            self.fail(f"{value!r} is negative", param, ctx)
-        return seconds
-
-
-settle_option = click.option(
-    "--settle",
-    "settle_s",
-    type=Wait(),
-    default="250ms",
-    show_default=True,
-    help="Wait until there have been no changes for this long.",
-)
-stop_timeout_option = click.option(
-    "--stop-timeout",
-    "stop_timeout_s",
-    type=Wait(),
-    default="30s",
-    show_default=True,
-    help="Time to wait for the program to exit before killing it.",
-)
-
-
-def _after_dashes(_: click.Context, __: click.Parameter, words: Sequence[str]) -> Sequence[str]:
-    if len(words) != len(arguments_after_dashes() or ()):
-        raise click.UsageError("wrong number of arguments; put -- before a program and its arguments")
-    return words
-
-
-program_argument = click.argument("program", nargs=-1, metavar="[-- PROGRAM...]", callback=_after_dashes)
-
-
-def say(text: object) -> None:
-    """Print one line on standard error, which the program may share."""
-    with suppress(OSError):  # the reader of standard error has exited; that must not end a registration
-        click.echo(f"tkv: {printable(without_secrets(' '.join(str(text).split())).encode(errors='replace'))}", err=True)
-
-
-def log_to_terminal() -> None:
-    """Print what the client library reports, such as outages and failed checks."""
-
-    def observe(event: LogEvent) -> None:
-        if event.get("log_namespace") == RENEWAL_LOG:
-            return  # every command prints these
-        is_ours = event.get("log_namespace", "").startswith("twistedkv.client.")
-        if event.get("log_level", LogLevel.debug) >= (LogLevel.info if is_ours else LogLevel.error):
-            say(formatEvent(event) + (f": {event['log_failure'].value!r}" if "log_failure" in event else ""))
-
-    if not settings().debug:  # which prints everything
-        globalLogBeginner.beginLoggingTo([observe], redirectStandardIO=False)  # type: ignore[list-item]
 
 
 def text_of(key: bytes, value: bytes) -> str:
@@ -155,7 +91,7 @@ class Reading:
                 timer.reset(max(0.0, min(settle_s, latest_s - clock.seconds())))
 
         try:
-            await first_of(settled, *(Deferred.fromCoroutine(self._watch(each, changed)) for each in self._read))
+            await first_of(settled, *(Deferred.fromCoroutine(self._watch(keys, changed)) for keys in self._read))
         finally:
             if timer is not None and timer.active():
                 timer.cancel()
@@ -178,26 +114,4 @@ class Reading:
             async for response in watcher:
                 if any(event.kv.key.endswith(keys.ending) for event in response.events):
                     changed()
-        await deferLater(self._channel.reactor, _PAUSES_S[0])
-
-
-class Attempts:
-    """Reports each failure of repeated work once, and says how long to pause."""
-
-    def __init__(self) -> None:
-        self._failures = 0
-        self._error = RepeatedError()
-
-    def failed(self, error: Exception, consequence: str) -> float:
-        """Returns the pause before the next attempt."""
-        if self._error.is_new(error):
-            say(f"{error}; {consequence}")
-        self._failures += 1
-        if isinstance(error, KVError):
-            return _PAUSES_S[0]  # such an attempt only reads keys, and runs no program, so it is repeated soon
-        return _PAUSES_S[min(self._failures, len(_PAUSES_S)) - 1]
-
-    def succeeded(self) -> None:
-        """The next failure is new."""
-        self._failures = 0
-        self._error.clear()
+        await deferLater(self._channel.reactor, PAUSES_S[0])

@@ -21,7 +21,7 @@ from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.task import deferLater
 from yaml import MappingNode, Node, ScalarNode, SequenceNode
 
-from twistedkv.agent.reads import say
+from twistedkv.agent.messages import say
 from twistedkv.client.discovery.checks import Check, in_thread
 from twistedkv.client.discovery.instances import Instance
 from twistedkv.client.discovery.registration import Offer

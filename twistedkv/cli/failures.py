@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Iterator
 from contextlib import contextmanager
-from enum import IntEnum
 from typing import Final
 
+from twistedkv.agent.errors import CommandError, SignalError, Status, file_error
 from twistedkv.cli.options import FORMATS, Settings
 from twistedkv.errors import (
     AuthFailedError,
@@ -23,45 +22,11 @@ from twistedkv.errors import (
     UserEmptyError,
 )
 
+__all__ = ["BAD_FORMAT", "CommandError", "SignalError", "Status", "as_command_error", "file_error", "hint"]
+
 BAD_FORMAT: Final = "unsupported output format"  # etcdctl's text
 
 _TIMEOUT_TEXTS: Final = (NoLeaderError.text, RequestTimeoutError.text, "no reply within ")  # the last is the client's
-
-
-class Status(IntEnum):
-    """Exit statuses. Source: etcd ``pkg/cobrautl/error.go``."""
-
-    OK = 0
-    ERROR = 1
-    BAD_CONNECTION = 2
-    INVALID_INPUT = 3
-    BAD_FEATURE = 4
-    INTERRUPTED = 5
-    IO = 6
-    LOCKED = 75  # lock --no-wait: EX_TEMPFAIL of sysexits.h, because few programs use it
-    LOCK_LOST = 76  # lock: while the program was running
-    BAD_ARGUMENTS = 128
-
-
-class CommandError(Exception):
-    """Ends the command with ``Error: …`` and an exit status.
-
-    Whatever checks options and arguments raises it, with etcdctl's text and status where etcdctl has them. ``hint``
-    says what the user can do about it; if it is empty, see :func:`hint`.
-    """
-
-    def __init__(self, message: str, status: int = Status.ERROR, hint: str = "") -> None:
-        super().__init__(message)
-        self.status = int(status)
-        self.hint = hint
-
-
-class SignalError(CommandError):
-    """The user has sent a signal, for example by Ctrl-C. The process ends by the same signal."""
-
-    def __init__(self, number: int) -> None:
-        super().__init__("interrupted", Status.INTERRUPTED)
-        self.number = number
 
 
 @contextmanager
@@ -71,12 +36,6 @@ def as_command_error(*kinds: type[Exception], text: str = "{}", status: int = St
         yield
     except kinds as error:
         raise CommandError(text.format(error), status) from error
-
-
-def file_error(error: OSError) -> str:
-    """The text of an error of a file, or of a standard stream, which has no name: ``open a/b: no such file …``."""
-    why = error.strerror.lower() if error.strerror else str(error)
-    return why if error.filename is None else f"open {os.fsdecode(error.filename)}: {why}"
 
 
 def hint(text: str, settings: Settings) -> str:

@@ -119,12 +119,6 @@ def table_lines(titles: Sequence[str], rows: Sequence[Sequence[str]], numbers: S
         yield styled(text, fg="cyan", bold=True) if line is titles else text
 
 
-def printable(data: bytes) -> str:
-    """Bytes as text in one line. Unprintable characters are escaped, such as ``\\x00`` and ``\\n``."""
-    text = data.decode("utf-8", "backslashreplace")
-    return "".join(each if each.isprintable() else each.encode("unicode_escape").decode() for each in text)
-
-
 def key_count(count: int) -> str:
     """Such as ``1 key`` and ``1,000 keys``."""
     return f"{count:,} {'key' if count == 1 else 'keys'}"

@@ -9,12 +9,20 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from unicodedata import category
 
+from twistedkv.gocompat.words import quote
 from twistedkv.pb.keys import prefix_end, prefix_range
 
 
 def may_lack_slash(prefix: bytes) -> bool:
     """Whether a prefix ends with a letter or a digit, and not with a separator as ``shop/`` and ``shop:`` do."""
     return bool(prefix) and category(prefix.decode(errors="replace")[-1])[0] in "LMN"  # M: such as vowel signs
+
+
+def slash_advice(prefix: bytes, example: bytes | None = None) -> str:
+    """Say that a prefix selects more than its folder. Without an ``example``, it is about keys that may come later."""
+    folder = quote(prefix + b"/")
+    key = quote(example or prefix + b"-old/a")
+    return f"The prefix {quote(prefix)} also selects keys such as {key}. For only that folder, write {folder}."
 
 
 def sample_ranges(prefix: bytes) -> list[tuple[bytes, bytes]]:

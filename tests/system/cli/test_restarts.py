@@ -27,7 +27,7 @@ while line := os.read(0, 100):
 """
 # Makes tkv print each change that it has read.
 _REPORT_CHANGES: Final = """
-from twistedkv.cli.services.run import Variables
+from twistedkv.agent.environment import Variables
 async def reporting(*arguments, other_than=Variables.other_than, **options):
     variables = await other_than(*arguments, **options)
     restarts.say("A=" + variables["A"])

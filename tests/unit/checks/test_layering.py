@@ -14,10 +14,14 @@ from tests import ROOT
 # The modules and folders of a package that are not listed are above those that are, and may import each other.
 ORDER = {
     "twistedkv": "errors files scheduling gocompat pb config raft storage "
-    "plugins state protocols client keyspace server quotas admin api console app cli embed testing",
+    "plugins state protocols client keyspace agent server quotas admin api console app cli embed testing",
     "twistedkv.storage": "optional backend checksums keyring columns interfaces urls paging previous mvcc wal sql "
     "mysql postgresql",
     "twistedkv.client": "methods awaitable transport config kv concurrency discovery",
+    "twistedkv.agent": "errors messages retries reads listening dns http supervisor templates environment "
+    "servicefile registration",
+    "twistedkv.agent.dns": "wire hosts answers responder service",
+    "twistedkv.agent.http": "blocking replies consul catalog service",
     "twistedkv.server": "ids waiters metrics auth integrity versions watch persistence bootstrap "
     "etcdfiles snapshot core parts backup peersite member builder membership lease diagnosis tasks",
     "twistedkv.app.pki": "files cluster",
@@ -101,6 +105,15 @@ class ProductTests(SynchronousTestCase):
             if other.partition(".")[0] in _IMPURE and other != "random.Random"
         ]
         self.assertEqual(impure, [])
+
+    def test_agent_does_not_import_click(self):
+        """Only the command line parses options; the agent reaches click neither directly nor through other modules."""
+        importing = [
+            name
+            for name in reached("twistedkv", ["twistedkv.agent"])
+            if any(within(other, "click") for other in imports("twistedkv")[name])
+        ]
+        self.assertEqual(importing, [])
 
     def test_no_circles(self):
         """No module imports itself through others."""

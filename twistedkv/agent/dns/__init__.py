@@ -1,5 +1,5 @@
-"""Answers DNS queries about services, over UDP and TCP. It refuses all other names.
+"""The DNS server, which answers queries about services over UDP and TCP. It refuses all other names.
 
-``zone`` decides what a name stands for, ``hosts`` looks up the instances that are registered by host name, ``wire``
-fits an answer into a message, and ``responder`` takes the queries.
+``service`` opens the ports, and ``responder`` parses the queries and caches their answers. ``answers`` finds the
+records for a name, ``hosts`` looks up the instances that are registered by host name, and ``wire`` encodes a response.
 """

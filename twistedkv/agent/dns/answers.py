@@ -1,4 +1,4 @@
-"""What the names in the domain stand for.
+"""Finds the records that answer a DNS query for a name in the domain.
 
 ==========================================  =======================================================
 ``web.DOMAIN``, ``_web._tcp.DOMAIN``        the passing instances of a service

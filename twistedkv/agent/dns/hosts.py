@@ -18,7 +18,7 @@ from twisted.internet.interfaces import IReactorFromThreads, IReactorTime
 from twisted.python.failure import Failure
 
 from twistedkv.agent.dns.wire import Address
-from twistedkv.agent.reads import say
+from twistedkv.agent.messages import say
 from twistedkv.scheduling.deferreds import DeferredGroup
 
 FRESH_S: Final = 5.0  # getaddrinfo does not tell the TTL

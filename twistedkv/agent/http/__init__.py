@@ -1,1 +1,5 @@
-"""What the servers of ``tkv service serve`` share: waiting for changes, sending large bodies, and limits."""
+"""The HTTP server, which serves the catalog of services as JSON, to Prometheus, and through Consul's API.
+
+``service`` opens the port. ``catalog`` has the paths for JSON and Prometheus, and passes ``/v1/`` to ``consul``. Both
+use ``blocking`` for queries that wait for a change, and ``replies`` to send large bodies.
+"""

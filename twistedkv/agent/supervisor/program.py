@@ -14,19 +14,19 @@ import shutil
 import signal
 import subprocess
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from threading import Thread
 from typing import Final
 
-import click
 from twisted.internet.defer import Deferred, succeed
 from twisted.internet.interfaces import IDelayedCall
 
+from twistedkv.agent.errors import CommandError
+from twistedkv.agent.messages import say
 from twistedkv.agent.supervisor.companions import Companions
 from twistedkv.agent.supervisor.processtree import Family, Process, child_process, send
 from twistedkv.agent.supervisor.terminal import foreground_group, take_back_terminal
-from twistedkv.cli.failures import CommandError
 from twistedkv.scheduling.commands import AWAITED
 from twistedkv.scheduling.deferreds import DeferredGroup
 from twistedkv.scheduling.reactor import Reactor
@@ -188,7 +188,7 @@ class Program:
             self._family.refresh()
             if not self._family.members:
                 return
-            _say(f"{self._name} has ended; stopping what it has left running ({_listed(self._family.members)})")
+            say(f"{self._name} has ended; stopping what it has left running ({_listed(self._family.members)})")
         ended = self._waiting.add()
         if not self._stop.terminated:  # many programs take a second signal as the order to end at once
             self._signal_stop(number, is_delivered=False)
@@ -229,7 +229,7 @@ class Program:
         if self._waits_for_background and not self._is_stopping:
             background = self._background()
             if background:
-                _say(f"{self._name} has ended; waiting for what it has left running ({_listed(background)})")
+                say(f"{self._name} has ended; waiting for what it has left running ({_listed(background)})")
         self._check(_FIRST_POLL_S)
 
     def _send(self, number: int) -> set[Process]:
@@ -289,7 +289,7 @@ class Program:
             send(family.members, signal.SIGKILL)  # first, because a full pipe for the log blocks the message
             if family.members and stop.give_up_s == math.inf:
                 stop.give_up_s = now_s + _GIVE_UP_AFTER_S
-                _say(f"{self._name} has not ended in time; sending SIGKILL ({_listed(family.members)})")
+                say(f"{self._name} has not ended in time; sending SIGKILL ({_listed(family.members)})")
         elif now_s >= stop.limit_s and stop.kill_s == math.inf:
             stop.kill_s = now_s + KILL_AFTER_S
             self._terminate(family.members)
@@ -303,7 +303,7 @@ class Program:
         """Whether the remaining processes have outlasted SIGKILL for too long. If so, name them, as systemd does."""
         if self._main_status is None or self._reactor.seconds() < self._stop.give_up_s:
             return False
-        _say(f"SIGKILL has not ended all of {self._name}; going on without {_listed(self._family.members)}")
+        say(f"SIGKILL has not ended all of {self._name}; going on without {_listed(self._family.members)}")
         return True
 
     def _background(self) -> set[Process]:
@@ -334,8 +334,3 @@ def _inherited_sigint() -> Iterator[None]:
 def _listed(processes: set[Process]) -> str:
     first, *others = sorted(abs(each.pid) for each in processes)
     return f"process {first} and {len(others)} more" if others else f"process {first}"
-
-
-def _say(text: str) -> None:
-    with suppress(OSError):  # the program must be stopped even if nobody reads this
-        click.echo(f"tkv: {text}", err=True)

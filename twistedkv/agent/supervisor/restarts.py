@@ -19,7 +19,8 @@ from typing import Any, Final
 from twisted.internet.defer import Deferred, succeed
 from twisted.internet.task import deferLater
 
-from twistedkv.agent.reads import Attempts, say
+from twistedkv.agent.messages import say
+from twistedkv.agent.retries import Attempts
 from twistedkv.agent.supervisor import KILL_AFTER_S, STOP_SIGNALS, Program, SignalInbox
 from twistedkv.agent.supervisor.readiness import Readiness
 from twistedkv.client.concurrency.lease import Lease

@@ -10,14 +10,13 @@ from contextlib import ExitStack
 from dataclasses import dataclass
 from typing import Any, Final
 
-import click
 from twisted.internet.defer import Deferred, DeferredQueue
 
+from twistedkv.agent.errors import CommandError, SignalError
 from twistedkv.agent.supervisor.companions import CAUGHT_SIGNALS
 from twistedkv.agent.supervisor.program import STOP_SIGNALS, Program
 from twistedkv.agent.supervisor.reaping import reaping_orphans
 from twistedkv.agent.supervisor.terminal import foreground_group, suspend
-from twistedkv.cli.failures import CommandError, SignalError
 from twistedkv.scheduling.deferreds import first_of
 from twistedkv.scheduling.reactor import Reactor
 
@@ -75,7 +74,7 @@ class SignalInbox:
 
     def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
         self._undo.close()
-        if error is not None and not isinstance(error, click.exceptions.Exit):
+        if error is not None:
             return
         if self._fatal_signal is not None:
             raise CommandError(f"ended by {_name(self._fatal_signal)}", 128 + self._fatal_signal)

@@ -1,4 +1,8 @@
-"""The Jinja2 templates of ``render``. Reading the keys and writing the file are left to the caller."""
+"""Renders a file from keys and services with a Jinja2 template, and keeps it current, for ``tkv render``.
+
+``renderer`` reads the keys and follows their changes. ``template`` runs Jinja2, with ``functions``, ``filters`` and the
+whitespace rules in ``lines``. ``output`` checks and replaces the file, and runs the reload command.
+"""
 
 from twistedkv.agent.templates.functions import Find, Functions, Read
 from twistedkv.agent.templates.template import Template

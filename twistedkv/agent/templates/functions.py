@@ -7,13 +7,13 @@ from collections.abc import Callable, Sequence
 from functools import lru_cache
 from typing import Final
 
-from twistedkv.agent.reads import say, text_of
+from twistedkv.agent.errors import CommandError
+from twistedkv.agent.messages import say
+from twistedkv.agent.reads import text_of
 from twistedkv.agent.templates.filters import value_of
-from twistedkv.cli.failures import CommandError
-from twistedkv.cli.kv.prefixes import slash_advice
-from twistedkv.cli.terminal import printable
 from twistedkv.client.discovery.instances import Instance, is_service_name
-from twistedkv.keyspace.prefixes import Neighbours
+from twistedkv.keyspace.prefixes import Neighbours, slash_advice
+from twistedkv.keyspace.printable import printable
 
 Read = Callable[[bytes, bool], dict[bytes, bytes]]  # see Reading.read; blocks
 Find = Callable[[str], Sequence[Instance]]  # the passing instances of a service, or of all if it is empty; blocks

@@ -22,9 +22,9 @@ from typing import Final
 
 from twisted.internet.task import deferLater
 
-from twistedkv.agent.reads import say
+from twistedkv.agent.errors import CommandError, Status
+from twistedkv.agent.messages import say
 from twistedkv.agent.supervisor import Program
-from twistedkv.cli.failures import CommandError, Status
 from twistedkv.files.access import Access
 from twistedkv.files.private import OTHERS, creating, overwrite_file, sync_directory
 from twistedkv.scheduling.deferreds import first_of

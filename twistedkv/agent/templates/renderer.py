@@ -10,11 +10,14 @@ from twisted.internet.defer import Deferred, DeferredQueue
 from twisted.internet.task import deferLater
 from twisted.internet.threads import blockingCallFromThread
 
-from twistedkv.agent.reads import Attempts, Reading, say
+from twistedkv.agent.errors import CommandError, file_error
+from twistedkv.agent.messages import say
+from twistedkv.agent.reads import Reading
+from twistedkv.agent.retries import Attempts
+from twistedkv.agent.supervisor import SignalInbox, run_until
 from twistedkv.agent.supervisor.readiness import notify_ready
 from twistedkv.agent.templates import Functions, Template
 from twistedkv.agent.templates.output import Output
-from twistedkv.cli.failures import CommandError, file_error
 from twistedkv.client.discovery.catalog import Catalog
 from twistedkv.client.discovery.checks import in_thread
 from twistedkv.client.discovery.contact import Probe
@@ -34,6 +37,15 @@ _DEPARTURE_SETTLE_S: Final = 0.1  # instances that are stopped together cause on
 async def render_once(channel: Channel, template: Template) -> bytes:
     """The text of the template, as of one revision."""
     return await _Rendering(channel, None).render(template)
+
+
+async def follow_until_stopped(channel: Channel, template: Template, file: Output, settle_s: float) -> None:
+    """Keep the file current until a stop signal arrives. SIGHUP renders it again."""
+    hangups = DeferredQueue[None]()
+    with SignalInbox(channel.reactor) as signals:
+        following = Deferred.fromCoroutine(follow(channel, template, file, settle_s, hangups))
+        stopping = Deferred.fromCoroutine(signals.until_stop(None, on_hangup=lambda: hangups.put(None)))
+        await run_until(following, stopping)
 
 
 async def follow(

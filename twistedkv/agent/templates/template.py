@@ -15,13 +15,13 @@ from jinja2 import BaseLoader, Environment, StrictUndefined, TemplateNotFound, T
 from jinja2.sandbox import SandboxedEnvironment
 from twisted.internet.task import deferLater
 
+from twistedkv.agent.errors import CommandError
 from twistedkv.agent.templates.filters import FILTERS, encoded, written
 from twistedkv.agent.templates.functions import Functions
 from twistedkv.agent.templates.lines import END_LINE, end_line, with_whole_lines
-from twistedkv.cli.failures import CommandError
-from twistedkv.cli.terminal import printable
 from twistedkv.client.discovery.instances import Instance
 from twistedkv.errors import KVError
+from twistedkv.keyspace.printable import printable
 from twistedkv.scheduling.reactor import Reactor
 
 _EDIT_CHECK_S: Final = 1.0  # how often the files are checked for changes

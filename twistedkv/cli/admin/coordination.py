@@ -11,10 +11,11 @@ from typing import Final
 import click
 from twisted.internet.defer import CancelledError, Deferred
 
-from twistedkv.agent.supervisor import KILL_AFTER_S, Program, SignalInbox, signal_group_option
+from twistedkv.agent.supervisor import KILL_AFTER_S, Program, SignalInbox
 from twistedkv.cli.command import Command
 from twistedkv.cli.failures import CommandError, SignalError, Status
 from twistedkv.cli.output import show_response
+from twistedkv.cli.services.options import signal_group_option
 from twistedkv.cli.session import run_connected
 from twistedkv.client import methods
 from twistedkv.client.concurrency.contender import Contender, until_deleted

@@ -18,9 +18,10 @@ from twistedkv.cli.failures import CommandError, Status, as_command_error
 from twistedkv.cli.options import Duration
 from twistedkv.cli.output import show
 from twistedkv.cli.session import connected
-from twistedkv.cli.terminal import live, printable, show_table
+from twistedkv.cli.terminal import live, show_table
 from twistedkv.client.transport.endpoints import LOOPBACK_HOSTS, Endpoint
 from twistedkv.errors import Code, KVError, UserExistsError
+from twistedkv.keyspace.printable import printable
 from twistedkv.pb import certificates_pb2 as pb
 from twistedkv.pb import methods
 from twistedkv.pb.auth_pb2 import UserAddOptions

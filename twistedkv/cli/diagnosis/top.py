@@ -24,12 +24,13 @@ from twistedkv.cli.options import Duration
 from twistedkv.cli.output import show, write_lines
 from twistedkv.cli.quotas.views import busiest_users, subject_value, user_lines
 from twistedkv.cli.session import connected
-from twistedkv.cli.terminal import is_rich, live, printable, table_lines
+from twistedkv.cli.terminal import is_rich, live, table_lines
 from twistedkv.client import methods
 from twistedkv.client.kv.watcher import Watcher
 from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import PermissionDeniedError
 from twistedkv.gocompat.sizes import size_text
+from twistedkv.keyspace.printable import printable
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.keys import prefix_range
 from twistedkv.pb.kv_pb2 import Event

@@ -17,11 +17,12 @@ from twistedkv.cli.keyspace.scan import Scan
 from twistedkv.cli.options import Settings
 from twistedkv.cli.output import json_array, show, write_lines
 from twistedkv.cli.session import open_channel, run_connected
-from twistedkv.cli.terminal import printable, progress, styled
+from twistedkv.cli.terminal import progress, styled
 from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import KVError
 from twistedkv.keyspace.comparing import Difference, differences
 from twistedkv.keyspace.linediff import Extent, Line, Mark, line_diff
+from twistedkv.keyspace.printable import printable
 
 _FAILED = 2  # exit status, as of diff(1)
 VALUE_WIDTH = 72  # characters beside the key

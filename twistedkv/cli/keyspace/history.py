@@ -17,10 +17,11 @@ from twistedkv.cli.completion import complete_key
 from twistedkv.cli.keyspace.diff import VALUE_WIDTH, shortened, value_changes
 from twistedkv.cli.output import json_array, write_lines
 from twistedkv.cli.session import run_connected
-from twistedkv.cli.terminal import printable, progress, show_table, styled
+from twistedkv.cli.terminal import progress, show_table, styled
 from twistedkv.client.kv.history import KeyHistory, KeyRevision
 from twistedkv.client.kv.times import known_times
 from twistedkv.client.transport.channel import Channel
+from twistedkv.keyspace.printable import printable
 from twistedkv.keyspace.timeparse import time_text
 
 _TITLES: Final = ("REVISION", "TIME", "CHANGE", "VERSION", "AUTHOR", "VALUE")

@@ -14,15 +14,10 @@ from twistedkv.cli.command import Command
 from twistedkv.cli.keyspace.scan import Scan, count_keys
 from twistedkv.cli.output import show
 from twistedkv.cli.session import run_connected
-from twistedkv.cli.terminal import (
-    key_count,
-    printable,
-    progress,
-    show_table,
-    styled,
-)
+from twistedkv.cli.terminal import key_count, progress, show_table, styled
 from twistedkv.client.transport.channel import Channel
 from twistedkv.gocompat.sizes import size_text
+from twistedkv.keyspace.printable import printable
 
 _MAX_SIZED: Final = 10_000  # with more keys, reading all values would take long
 _sizes_option: Final = click.option(

@@ -18,13 +18,14 @@ from twistedkv.cli.keyspace.scan import Scan
 from twistedkv.cli.kv.prefixes import warn_of_joined_names, warn_of_later_keys
 from twistedkv.cli.output import write_lines
 from twistedkv.cli.session import open_channel, run_connected
-from twistedkv.cli.terminal import printable, progress
+from twistedkv.cli.terminal import progress
 from twistedkv.client import methods
 from twistedkv.client.kv.txn import split_into_txns
 from twistedkv.client.kv.watcher import Watcher, cancel_error
 from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import Code, KVError
 from twistedkv.keyspace.comparing import REPEATABLE_TXN
+from twistedkv.keyspace.printable import printable
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.keys import prefix_range
 from twistedkv.pb.kv_pb2 import Event, KeyValue

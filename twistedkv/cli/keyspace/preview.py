@@ -7,9 +7,10 @@ from collections.abc import Iterator
 from typing import Final
 
 from twistedkv.cli.keyspace.diff import difference_lines
-from twistedkv.cli.terminal import key_count, printable, styled
+from twistedkv.cli.terminal import key_count, styled
 from twistedkv.keyspace.comparing import Difference
 from twistedkv.keyspace.plans.plan import Change, Omitted, Plan
+from twistedkv.keyspace.printable import printable
 from twistedkv.keyspace.secrecy import looks_secret
 
 _INDENT: Final = "    "

@@ -16,13 +16,14 @@ from twistedkv.cli.failures import CommandError, Status
 from twistedkv.cli.keyspace.preview import change_lines, omitted_names, warning_lines
 from twistedkv.cli.options import cluster_options
 from twistedkv.cli.output import write_lines
-from twistedkv.cli.terminal import key_count, printable, progress, prompting
+from twistedkv.cli.terminal import key_count, progress, prompting
 from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import KVError, QuotaExceededError
 from twistedkv.keyspace.comparing import REPEATABLE_TXN
 from twistedkv.keyspace.plans.applying import Application, StoppedError, UncertainError
 from twistedkv.keyspace.plans.plan import Action, Change, Plan, Reason
 from twistedkv.keyspace.plans.planner import Leases, Planner
+from twistedkv.keyspace.printable import printable
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.keys import prefix_range
 

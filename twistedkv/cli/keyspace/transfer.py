@@ -32,11 +32,12 @@ from twistedkv.cli.keyspace.revisions import parse_past_time, resolve_point
 from twistedkv.cli.keyspace.scan import Scan
 from twistedkv.cli.kv.prefixes import warn_of_joined_names, warn_of_neighbours
 from twistedkv.cli.session import run_connected
-from twistedkv.cli.terminal import key_count, printable, progress, prompting
+from twistedkv.cli.terminal import key_count, progress, prompting
 from twistedkv.client.transport.channel import Channel
 from twistedkv.keyspace.plans.kinds import Scope, plan_import
 from twistedkv.keyspace.plans.plan import MAX_NAMED, Plan
 from twistedkv.keyspace.prefixes import Neighbours
+from twistedkv.keyspace.printable import printable
 from twistedkv.keyspace.records import Format, RecordError, json_format, yaml_format
 from twistedkv.keyspace.syntax import CHUNK
 from twistedkv.keyspace.transfer import Source, export_keys

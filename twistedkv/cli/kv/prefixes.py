@@ -11,18 +11,11 @@ from twistedkv.cli.output import quoted
 from twistedkv.client import methods
 from twistedkv.client.transport.retry import is_outage
 from twistedkv.errors import KVError
-from twistedkv.keyspace.prefixes import Neighbours, may_lack_slash, sample_ranges
+from twistedkv.keyspace.prefixes import Neighbours, may_lack_slash, sample_ranges, slash_advice
 from twistedkv.pb import rpc_pb2 as pb
 
 if TYPE_CHECKING:  # slow to import
     from twistedkv.client.transport.channel import Channel
-
-
-def slash_advice(prefix: bytes, example: bytes | None = None) -> str:
-    """Say that a prefix selects more than its folder. Without an ``example``, it is about keys that may come later."""
-    folder = quoted(prefix + b"/")
-    key = quoted(example or prefix + b"-old/a")
-    return f"The prefix {quoted(prefix)} also selects keys such as {key}. For only that folder, write {folder}."
 
 
 def warn_of_later_keys(prefix: bytes) -> None:

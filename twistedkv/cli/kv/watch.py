@@ -14,12 +14,13 @@ from twisted.internet.main import CONNECTION_DONE
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
-from twistedkv.agent.supervisor import KILL_AFTER_S, Program, reaping_orphans, signal_group_option
+from twistedkv.agent.supervisor import KILL_AFTER_S, Program, reaping_orphans
 from twistedkv.cli.arguments import prefix_option, prev_kv_option
 from twistedkv.cli.command import Command, arguments_after_dashes, settings
 from twistedkv.cli.completion import complete_key
 from twistedkv.cli.failures import CommandError, Status, hint
 from twistedkv.cli.output import Fields, Line, Unquoted, header_fields, pair_fields, pair_lines, quoted, show
+from twistedkv.cli.services.options import signal_group_option
 from twistedkv.cli.session import run_connected
 from twistedkv.client.config.choices import PREFIXES
 from twistedkv.client.kv.watcher import Watcher, cancel_error

@@ -13,7 +13,6 @@ from click.shell_completion import CompletionItem
 from twistedkv.cli.command import Group, settings
 from twistedkv.cli.completion import complete_key, quietly
 from twistedkv.cli.failures import CommandError, Status
-from twistedkv.cli.kv.prefixes import slash_advice
 from twistedkv.cli.output import show
 from twistedkv.cli.quotas.amounts import NONE, parse_count, parse_rate, parse_size
 from twistedkv.cli.quotas.views import show_notes, show_report, subject_value
@@ -21,7 +20,7 @@ from twistedkv.cli.session import run_connected
 from twistedkv.cli.terminal import key_count
 from twistedkv.client import methods
 from twistedkv.errors import KVError, UserEmptyError, UserNotFoundError
-from twistedkv.keyspace.prefixes import may_lack_slash
+from twistedkv.keyspace.prefixes import may_lack_slash, slash_advice
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.keys import prefix_range
 from twistedkv.pb.quotas_pb2 import ListQuotasResponse, Quota, SetQuotaRequest, SetQuotaResponse

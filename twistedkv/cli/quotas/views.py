@@ -8,7 +8,8 @@ from typing import Final
 import click
 
 from twistedkv.cli.output import show
-from twistedkv.cli.terminal import printable, styled, table_lines
+from twistedkv.cli.terminal import styled, table_lines
+from twistedkv.keyspace.printable import printable
 from twistedkv.quotas.admin import Kind, Meter, QuotaReport, Subject
 
 _BAR_WIDTH: Final = 10

@@ -1,1 +1,1 @@
-"""Service discovery and live settings for other programs: ``service``, ``render`` and ``run``."""
+"""The options and output of ``service``, ``render`` and ``run``. :mod:`twistedkv.agent` does their work."""

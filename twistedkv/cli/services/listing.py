@@ -11,15 +11,17 @@ import click
 
 from twistedkv.admin.ages import age_text
 from twistedkv.agent.http.catalog import described_status
-from twistedkv.agent.reads import log_to_terminal, say
+from twistedkv.agent.messages import say
 from twistedkv.cli.command import Command, settings
 from twistedkv.cli.failures import CommandError
+from twistedkv.cli.services.log import log_to_terminal
 from twistedkv.cli.session import connected
-from twistedkv.cli.terminal import printable, show_table
+from twistedkv.cli.terminal import show_table
 from twistedkv.client.discovery.instances import SERVICES, is_service_name
 from twistedkv.client.discovery.statuses import STATUSES, State, Status, read_entries, statuses_of
 from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import PermissionDeniedError
+from twistedkv.keyspace.printable import printable
 
 _ANY: Final = "any"
 _DETAILS_LENGTH: Final = 100  # characters in a table; JSON has all

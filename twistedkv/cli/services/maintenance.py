@@ -9,14 +9,13 @@ import click
 from twisted.internet.task import deferLater
 
 from twistedkv.agent.http.catalog import described_status
-from twistedkv.agent.reads import say
+from twistedkv.agent.messages import say
 from twistedkv.cli.command import Command
 from twistedkv.cli.failures import CommandError, as_command_error
 from twistedkv.cli.failures import Status as ExitStatus
 from twistedkv.cli.output import show
 from twistedkv.cli.services.listing import reading_instances, service_name
 from twistedkv.cli.session import connected
-from twistedkv.cli.terminal import printable
 from twistedkv.client.discovery.instances import Instance
 from twistedkv.client.discovery.statuses import (
     MAX_REASON_LENGTH,
@@ -32,6 +31,7 @@ from twistedkv.client.discovery.statuses import (
     statuses_of,
 )
 from twistedkv.client.transport.channel import Channel
+from twistedkv.keyspace.printable import printable
 
 REACTION_S: Final = 5.0  # how long the programs that have registered the instances get to act
 

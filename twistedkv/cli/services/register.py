@@ -3,28 +3,24 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from contextlib import AsyncExitStack
 from pathlib import Path
 from typing import Any, Final
 
 import click
 from click.core import ParameterSource
-from twisted.internet.defer import Deferred
-from twisted.internet.task import deferLater
 
-from twistedkv.agent.reads import Wait, log_to_terminal, stop_timeout_option
+from twistedkv.agent.registration import keep_registered
 from twistedkv.agent.servicefile import ServiceFile, instance_with_port
-from twistedkv.agent.supervisor import Program, SignalInbox, find_program, run_until, signal_group_option
-from twistedkv.agent.supervisor.readiness import notify_ready, withholding_readiness
+from twistedkv.agent.supervisor import find_program
 from twistedkv.cli.command import Command, arguments_after_dashes
 from twistedkv.cli.failures import Status, as_command_error
 from twistedkv.cli.options import Duration
-from twistedkv.cli.session import connected
+from twistedkv.cli.services.log import log_to_terminal
+from twistedkv.cli.services.options import Wait, signal_group_option, stop_timeout_option
+from twistedkv.cli.session import run_connected
 from twistedkv.client.discovery.checks import Check
 from twistedkv.client.discovery.registration import Offer, Registrations
 from twistedkv.client.transport.channel import Channel
-from twistedkv.scheduling.deferreds import first_of
-from twistedkv.scheduling.reactor import Reactor
 
 _INSTANCE_FLAGS: Final = ("--tag", "--meta", "--weight", "--check")  # and all that begin like these
 
@@ -118,56 +114,16 @@ def register(words: Sequence[str], file: str | None, signals_group: bool, **opti
             raise click.UsageError("give NAME and ADDRESS, or --file")
     if program:
         find_program(program[0])
-    _register(what, offers, source, program, options["ttl"], options["drain"], options["stop_timeout_s"], signals_group)
 
+    async def work(channel: Channel) -> int:
+        log_to_terminal()
+        drain_s, stop_timeout_s = options["drain"], options["stop_timeout_s"]
+        registrations = Registrations(channel, what, offers, max(1, round(options["ttl"])), drain_s)
+        return await keep_registered(
+            channel.reactor, registrations, source, program, drain_s, stop_timeout_s, signals_group
+        )
 
-@connected
-async def _register(
-    channel: Channel,
-    /,
-    what: str,
-    offers: Sequence[Offer],
-    source: ServiceFile | None,
-    program: Sequence[str],
-    ttl_s: float,
-    drain_s: float,
-    stop_timeout_s: float,
-    signals_group: bool,
-) -> None:
-    log_to_terminal()
-    registrations = Registrations(channel, what, offers, max(1, round(ttl_s)), drain_s)
-    await registrations.check_permission()
-    async with AsyncExitStack() as stack:
-        signals = stack.enter_context(SignalInbox(channel.reactor))
-        stack.push_async_callback(registrations.__aexit__)  # the reports stay until the program has ended
-        environment = stack.enter_context(withholding_readiness(channel.reactor))
-        running = Program(channel.reactor, program, environment, signals_group=signals_group) if program else None
-        stopping = Deferred.fromCoroutine(signals.until_stop(running, on_hangup=source.reload if source else None))
-        try:
-            ended = [running.when_ended()] if running else []
-            await run_until(Deferred.fromCoroutine(_stay(channel.reactor, registrations, source)), stopping, *ended)
-        finally:
-            await registrations.leave()
-            if running and running.status is None:
-                asked_again = Deferred.fromCoroutine(signals.until_stop(running))
-                await first_of(deferLater(channel.reactor, drain_s), running.when_ended(), asked_again)
-            if running:
-                await signals.stop(running, stop_timeout_s)
-    raise click.exceptions.Exit(running.status or 0 if running else 0)
-
-
-async def _stay(reactor: Reactor, registrations: Registrations, source: ServiceFile | None) -> None:
-    async def report() -> None:
-        await registrations.until_ready(must_pass=source is None)
-        notify_ready()
-        await Deferred()
-
-    async def begin() -> None:
-        await registrations.begin()
-        await Deferred()
-
-    following = [Deferred.fromCoroutine(source.follow(reactor, registrations.change))] if source else []
-    await first_of(Deferred.fromCoroutine(report()), Deferred.fromCoroutine(begin()), *following)
+    raise click.exceptions.Exit(run_connected(work))
 
 
 def _refuse_instance_flags() -> None:

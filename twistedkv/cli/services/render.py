@@ -9,20 +9,15 @@ from collections.abc import Sequence
 from pathlib import Path
 
 import click
-from twisted.internet.defer import Deferred, DeferredQueue
 
-from twistedkv.agent.reads import (
-    Wait,
-    log_to_terminal,
-    program_argument,
-    settle_option,
-)
-from twistedkv.agent.supervisor import SignalInbox, find_program, run_until
+from twistedkv.agent.supervisor import find_program
 from twistedkv.agent.templates import Template
 from twistedkv.agent.templates.output import Output
-from twistedkv.agent.templates.renderer import follow, render_once
+from twistedkv.agent.templates.renderer import follow_until_stopped, render_once
 from twistedkv.cli.command import Command
 from twistedkv.cli.failures import CommandError, Status
+from twistedkv.cli.services.log import log_to_terminal
+from twistedkv.cli.services.options import Wait, program_argument, settle_option
 from twistedkv.cli.session import connected
 from twistedkv.client.transport.channel import Channel
 
@@ -118,11 +113,7 @@ async def render_command(
     file = Output(
         path=path, reactor=channel.reactor, check=check, reload=program, timeout_s=times["timeout_s"], mode=mode
     )
-    if not watch:
+    if watch:
+        await follow_until_stopped(channel, Template(template), file, times["settle_s"])
+    else:
         await file.write(await render_once(channel, Template(template)))
-        return
-    hangups = DeferredQueue[None]()
-    with SignalInbox(channel.reactor) as signals:
-        following = Deferred.fromCoroutine(follow(channel, Template(template), file, times["settle_s"], hangups))
-        stopping = Deferred.fromCoroutine(signals.until_stop(None, on_hangup=lambda: hangups.put(None)))
-        await run_until(following, stopping)

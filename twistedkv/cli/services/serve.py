@@ -4,28 +4,25 @@ from __future__ import annotations
 
 import re
 from contextlib import ExitStack, suppress
-from functools import partial
 from ipaddress import ip_address
-from typing import Any, Final
 
 import click
 from twisted.internet.defer import Deferred
 from twisted.internet.error import CannotListenError
 
-from twistedkv.agent.http.catalog import CatalogSite
-from twistedkv.agent.http.consul.resource import datacenter_option
-from twistedkv.agent.listening import LimitedFactory, reserve_descriptors
-from twistedkv.agent.reads import log_to_terminal, say
+from twistedkv.agent.http.consul.resource import DEFAULT_DATACENTER
+from twistedkv.agent.http.service import HTTPService
+from twistedkv.agent.listening import ListeningService, reserve_descriptors
+from twistedkv.agent.messages import say
 from twistedkv.agent.supervisor import SignalInbox, run_until
 from twistedkv.agent.supervisor.readiness import notify_ready
 from twistedkv.cli.command import Command
 from twistedkv.cli.failures import CommandError, Status
 from twistedkv.cli.services.listing import reading_instances
+from twistedkv.cli.services.log import log_to_terminal
 from twistedkv.cli.session import connected
 from twistedkv.client.discovery.catalog import Catalog
 from twistedkv.client.transport.channel import Channel
-
-_BACKLOG: Final = 1024  # all clients come back at once after a restart
 
 
 def _listen_address(_: click.Context, __: click.Parameter, text: str | None) -> tuple[str, int] | None:
@@ -39,11 +36,24 @@ def _listen_address(_: click.Context, __: click.Parameter, text: str | None) -> 
     raise click.BadParameter(f"{text!r} is not an IP address with a port, such as 127.0.0.1:8600")
 
 
+def _datacenter(_: click.Context, __: click.Parameter, name: str) -> str:
+    if not re.fullmatch(r"[A-Za-z0-9_-]+", name):
+        raise click.BadParameter(f"{name!r} cannot be a datacenter; use letters, digits, _ and -")
+    return name
+
+
 @click.command(cls=Command, example="service serve --dns 127.0.0.1:8600 --http 127.0.0.1:8500")
 @click.option("--dns", metavar="IP:PORT", callback=_listen_address, help="Address for DNS, over UDP and TCP.")
 @click.option("--http", metavar="IP:PORT", callback=_listen_address, help="Address for the JSON and Consul APIs.")
 @click.option("--domain", default="service.internal", show_default=True, help="The domain of the services in DNS.")
-@datacenter_option
+@click.option(
+    "--datacenter",
+    metavar="NAME",
+    default=DEFAULT_DATACENTER,
+    show_default=True,
+    callback=_datacenter,
+    help="The datacenter that Consul's clients see.",
+)
 @connected
 async def serve(
     channel: Channel, dns: tuple[str, int] | None, http: tuple[str, int] | None, domain: str, datacenter: str
@@ -65,8 +75,7 @@ async def serve(
     reading the services through DNS rebinding. A reverse proxy for browsers must also send such a Host header.
     """
     # twisted.names is slow to import.
-    from twistedkv.agent.dns.hosts import look_up_in_thread
-    from twistedkv.agent.dns.responder import Responder, TCPResponder, UDPResponder
+    from twistedkv.agent.dns.service import DNSService
 
     domain = domain.lower().strip(".")
     if not (dns or http):
@@ -74,37 +83,30 @@ async def serve(
     if len(domain) > 150 or not re.fullmatch(r"[a-z0-9-]{1,63}(\.[a-z0-9-]{1,63})*", domain):
         raise CommandError(f"{domain!r} cannot be a domain in DNS", Status.BAD_ARGUMENTS)
     log_to_terminal()
-    reactor: Any = channel.reactor  # Twisted's annotations of ports and factories are too narrow
-    catalog = Catalog(channel)
-    limits = reserve_descriptors()
+    reactor, catalog, limits = channel.reactor, Catalog(channel), reserve_descriptors()
+    servers: list[ListeningService] = []
+    if dns:
+        servers.append(DNSService(reactor, dns, limits.dns, catalog, domain))
+    if http:
+        servers.append(HTTPService(reactor, http, limits.http, catalog, datacenter))
 
-    def shown(host: str, port: int) -> str:
-        return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+    async def follow() -> None:
+        async with catalog:
+            say("serving " + " and ".join(f"{server.name} on {_shown(*server.address)}" for server in servers))
+            notify_ready()
+            await Deferred()
 
-    with ExitStack() as ports, SignalInbox(reactor) as signals:
+    with ExitStack() as started, SignalInbox(reactor) as signals, reading_instances():
         try:
-            if dns:
-                responder = Responder(catalog, domain, reactor, partial(look_up_in_thread, reactor))
-                factory = LimitedFactory(TCPResponder.factory_for(responder, reactor), limits.dns, "DNS")
-                tcp = reactor.listenTCP(dns[1], factory, _BACKLOG, dns[0])
-                ports.callback(tcp.stopListening)
-                dns = (dns[0], tcp.getHost().port)
-                ports.callback(reactor.listenUDP(dns[1], UDPResponder(responder), dns[0]).stopListening)
-            if http:
-                factory = LimitedFactory(CatalogSite(catalog, reactor, datacenter), limits.http, "HTTP")
-                web = reactor.listenTCP(http[1], factory, _BACKLOG, http[0])
-                ports.callback(web.stopListening)
-                http = (http[0], web.getHost().port)
+            for server in servers:
+                started.callback(server.stopService)
+                server.startService()
         except CannotListenError as error:
+            address = _shown(error.interface, error.port)
             reason = getattr(error.socketError, "strerror", error.socketError)
-            raise CommandError(f"cannot listen on {shown(error.interface, error.port)}: {reason}", Status.IO) from None
+            raise CommandError(f"cannot listen on {address}: {reason}", Status.IO) from None
+        await run_until(Deferred.fromCoroutine(follow()), Deferred.fromCoroutine(signals.until_stop(None)))
 
-        async def follow() -> None:
-            async with catalog:
-                served = [f"{what} on {shown(*where)}" for what, where in (("DNS", dns), ("HTTP", http)) if where]
-                say(f"serving {' and '.join(served)}")
-                notify_ready()
-                await Deferred()
 
-        with reading_instances():
-            await run_until(Deferred.fromCoroutine(follow()), Deferred.fromCoroutine(signals.until_stop(None)))
+def _shown(host: str, port: int) -> str:
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"

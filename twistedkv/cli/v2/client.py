@@ -16,12 +16,12 @@ from urllib.parse import quote, urlencode
 from twistedkv.cli.admin.servers import newest_server
 from twistedkv.cli.command import settings
 from twistedkv.cli.connections.target import Target
-from twistedkv.cli.terminal import printable
 from twistedkv.client import methods
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.endpoints import Endpoint
 from twistedkv.client.transport.http import FORM, HTTPClient
 from twistedkv.errors import Code, KVError, RPCError
+from twistedkv.keyspace.printable import printable
 from twistedkv.pb import rpc_pb2 as pb
 
 TIMEOUT_S: Final = 60.0  # for a directory with a million keys

@@ -14,7 +14,7 @@ from twisted.internet.defer import Deferred, FirstError, gatherResults
 from twistedkv.cli.failures import Status
 from twistedkv.cli.keyspace.review import Review
 from twistedkv.cli.keyspace.scan import Scan
-from twistedkv.cli.terminal import key_count, printable, progress
+from twistedkv.cli.terminal import key_count, progress
 from twistedkv.cli.v2.client import (
     COMPARE_FAILED,
     KEY_EXISTS,
@@ -32,6 +32,7 @@ from twistedkv.keyspace.plans.applying import StoppedError
 from twistedkv.keyspace.plans.kinds import plan_import
 from twistedkv.keyspace.plans.plan import Change, Expiring, Plan, Reason
 from twistedkv.keyspace.plans.planner import Planner
+from twistedkv.keyspace.printable import printable
 from twistedkv.keyspace.validity import broken_format
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.kv_pb2 import KeyValue

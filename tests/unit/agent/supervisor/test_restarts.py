@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 
 from tests.support.memorycluster import MemoryClusterCase
-from twistedkv.agent import reads
+from twistedkv.agent import retries
 from twistedkv.agent.supervisor import restarts
 from twistedkv.agent.supervisor.restarts import MAX_OUTAGE_S, Turn, group_of
 from twistedkv.client import Client
@@ -21,7 +21,7 @@ class TurnTests(MemoryClusterCase):
     def setUp(self) -> None:
         super().setUp()
         self.said: list[object] = []
-        for module in reads, restarts:
+        for module in retries, restarts:
             self.patch(module, "say", self.said.append)
         self.kv = Client.over(self.channel(9))
         self.turns: list[Turn] = []

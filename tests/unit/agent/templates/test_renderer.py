@@ -12,10 +12,10 @@ from twisted.internet.defer import Deferred, DeferredQueue
 from twisted.internet.threads import blockingCallFromThread
 
 from tests.support.readers import ReaderCase, web
-from twistedkv.agent import reads
+from twistedkv.agent import retries
+from twistedkv.agent.errors import CommandError
 from twistedkv.agent.templates import Template, renderer
 from twistedkv.agent.templates.output import Output
-from twistedkv.cli.failures import CommandError
 from twistedkv.client.discovery.checks import in_thread
 from twistedkv.client.discovery.contact import GRACE_S
 from twistedkv.client.discovery.instances import SERVICES
@@ -47,7 +47,7 @@ class RerenderTests(ReaderCase):
         self.cluster.reactor.callFromThread = lambda call, *args: self._from_thread.put(lambda: call(*args))  # type: ignore[attr-defined]
         self.patch(renderer, "in_thread", self._in_thread)
         self.patch(renderer, "blockingCallFromThread", self._block)
-        for module in (renderer, reads):
+        for module in (renderer, retries):
             self.patch(module, "say", self.said.append)
         self.register(1, 2, 3)
 

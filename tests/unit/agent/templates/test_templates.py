@@ -18,8 +18,8 @@ from twisted.internet.defer import Deferred
 from twisted.internet.testing import MemoryReactorClock
 from twisted.trial.unittest import SynchronousTestCase
 
+from twistedkv.agent.errors import CommandError
 from twistedkv.agent.templates import Functions, Template
-from twistedkv.cli.failures import CommandError
 from twistedkv.client import Instance, instances_in
 
 _TEXT = st.text(st.characters(codec="utf-8", exclude_characters="\0\ufeff") | st.sampled_from("'\"\\$`\n\r #:\x85"))

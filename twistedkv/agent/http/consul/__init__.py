@@ -1,5 +1,5 @@
 """The reading part of Consul's HTTP API, for tools that know only Consul. Nodes, sessions and writes are left out.
 
 ``query`` parses a request, ``records`` has Consul's JSON for one instance, ``answers`` keeps the encoded lists and
-their indexes, ``blocking`` waits for their changes, and ``resource`` is ``/v1/``.
+their indexes, and ``resource`` is ``/v1/``.
 """

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import socket
 from collections.abc import Sequence
 from contextlib import suppress
@@ -11,7 +10,6 @@ from http import HTTPStatus
 from random import Random
 from typing import Any, Final
 
-import click
 import ifaddr
 import orjson
 from twisted.internet.interfaces import IReactorTime
@@ -42,22 +40,6 @@ _ONLY_THESE: Final = (
     "This is twistedkv. Of Consul's API it answers only GET of /v1/agent/self, /v1/status/leader, /v1/status/peers, "
     "/v1/catalog/services, /v1/catalog/service/NAME, /v1/health/service/NAME and /v1/health/state/STATE. "
     "Use tkv to register services and for keys and locks."
-)
-
-
-def _datacenter(_: click.Context, __: click.Parameter, name: str) -> str:
-    if not re.fullmatch(r"[A-Za-z0-9_-]+", name):
-        raise click.BadParameter(f"{name!r} cannot be a datacenter; use letters, digits, _ and -")
-    return name
-
-
-datacenter_option = click.option(
-    "--datacenter",
-    metavar="NAME",
-    default=DEFAULT_DATACENTER,
-    show_default=True,
-    callback=_datacenter,
-    help="The datacenter that Consul's clients see.",
 )
 
 

@@ -1,0 +1,28 @@
+"""The DNS server as a Twisted service."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from twistedkv.agent.dns.hosts import look_up_in_thread
+from twistedkv.agent.dns.responder import Responder, TCPResponder, UDPResponder
+from twistedkv.agent.listening import ListeningService
+from twistedkv.client.discovery.catalog import Catalog
+from twistedkv.scheduling.reactor import Reactor
+
+
+class DNSService(ListeningService):
+    """Answers DNS queries for the services of a catalog, over TCP and UDP on the same port."""
+
+    name = "DNS"
+
+    def __init__(
+        self, reactor: Reactor, address: tuple[str, int], max_connections: int, catalog: Catalog, domain: str
+    ) -> None:
+        self._responder = Responder(catalog, domain, reactor, partial(look_up_in_thread, reactor))
+        super().__init__(reactor, address, max_connections, TCPResponder.factory_for(self._responder, reactor))
+
+    def startService(self) -> None:
+        super().startService()
+        host, number = self.address
+        self._ports.append(self._reactor.listenUDP(number, UDPResponder(self._responder), host))

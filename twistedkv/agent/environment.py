@@ -1,0 +1,135 @@
+"""Runs a program with keys as its environment variables, and follows their changes."""
+
+from __future__ import annotations
+
+import os
+import re
+import signal
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from functools import partial
+from typing import Final, NoReturn
+
+from twisted.internet.defer import Deferred
+from twisted.internet.task import deferLater
+
+from twistedkv.agent.errors import CommandError
+from twistedkv.agent.messages import say
+from twistedkv.agent.reads import Reading, text_of
+from twistedkv.agent.retries import Attempts
+from twistedkv.agent.supervisor import SignalInbox
+from twistedkv.agent.supervisor.restarts import Supervisor, Timing, Turn
+from twistedkv.client.transport.channel import Channel
+from twistedkv.errors import KVError
+from twistedkv.keyspace.printable import printable
+from twistedkv.scheduling.deferreds import first_of
+
+# Whoever may write a key must not be able to run code by it, or to redirect the program's traffic.
+_PROTECTED: Final = re.compile(
+    r"(LD|DYLD|BASH|GLIBC|MALLOC|XDG|GIT|GEM|BUNDLE|NPM_CONFIG|DOTNET|CORECLR|OPENSSL|SSL_CERT|ETCDCTL|TWISTEDKVCTL)_.*"
+    r"|(PYTHON|PERL|RUBY|LUA_|PHP_INI|ERL_).*|_?(JAVA|JDK_JAVA)_(TOOL_)?(OPTIONS|OPTS|HOME)|NODE_(OPTIONS|PATH|EXTRA_CA_CERTS)"
+    r"|(CLASS|CD|GCONV_|LOC|NLS)?PATH|HOME|SHELL|SHELLOPTS|BASHOPTS|ENV|IFS|PS4|PROMPT_COMMAND|ZDOTDIR|TMPDIR|PHPRC"
+    r"|EDITOR|VISUAL|PAGER|BROWSER|HOSTALIASES|RES_OPTIONS|LOCALDOMAIN|SSLKEYLOGFILE|\w+_CA_BUNDLE"
+    r"|(HTTPS?|ALL|NO)_PROXY|\w+_ASKPASS|LESS(OPEN|CLOSE)|KUBECONFIG"
+)
+_MAX_VARIABLE_BYTES: Final = 131_071  # of NAME=VALUE; execve(2), MAX_ARG_STRLEN
+
+
+def variables_of(pairs: Mapping[bytes, bytes], prefix: bytes, allowed: Sequence[str]) -> dict[str, str]:
+    """The variables for the keys below a prefix: ``db/pool-size`` becomes ``DB_POOL_SIZE``.
+
+    Raises:
+        CommandError: a key cannot be a variable.
+    """
+    variables: dict[str, str] = {}
+    sources: dict[str, str] = {}
+    for key, value in pairs.items():
+        if key.endswith(b"/") and not value:  # a folder, as Consul has them
+            continue
+        name = re.sub(rb"[/. -]", b"_", key.removeprefix(prefix).lstrip(b"/")).upper().decode("latin-1")
+        shown = printable(key)
+        if not re.fullmatch(r"[A-Z_][A-Z0-9_]*", name):
+            raise CommandError(
+                f"the key {shown} cannot be a variable, which has letters, digits and _, and begins with no digit"
+            )
+        if _PROTECTED.fullmatch(name) and name not in allowed:
+            raise CommandError(
+                f"the key {shown} would set {name}, which controls the program; allow it with --allow={name}"
+            )
+        if name in sources:
+            raise CommandError(f"the keys {sources[name]} and {shown} would both set {name}")
+        if len(name) + 1 + len(value) > _MAX_VARIABLE_BYTES:
+            raise CommandError(f"the value of {shown} is too long for a variable, which can have 128 KiB")
+        variables[name], sources[name] = text_of(key, value), shown
+    return variables
+
+
+@dataclass
+class Variables:
+    """The variables from the keys below some prefixes, of which later ones override."""
+
+    channel: Channel
+    prefixes: Sequence[str]
+    allowed: Sequence[str]
+
+    async def read(self) -> dict[str, str]:
+        """Read all at one revision. Raises CommandError if a program cannot have them."""
+        self._reading = Reading(self.channel)
+        variables: dict[str, str] = {}
+        for prefix in map(os.fsencode, self.prefixes):
+            folder = prefix + b"/" if prefix[-1:].isalnum() else prefix  # settings/shop is not settings/shopping
+            variables |= variables_of(await self._reading.read(folder, True), folder, self.allowed)
+        size = sum(len(os.fsencode(name + value)) + 10 for name, value in {**os.environ, **variables}.items())
+        if size > os.sysconf("SC_ARG_MAX") - _MAX_VARIABLE_BYTES:  # with =, NUL, a pointer, and room for arguments
+            raise CommandError(f"the variables have {size >> 10} KiB together, which is too much for a program")
+        return variables
+
+    async def first(self) -> dict[str, str]:
+        """Like :meth:`read`, with a warning if there are none."""
+        if not (variables := await self.read()):
+            say(f"there are no keys below {' or '.join(self.prefixes)}")
+        return variables
+
+    async def other_than(self, used: dict[str, str], settle_s: float) -> dict[str, str]:
+        """Wait until the variables are different and valid."""
+        attempts, pauses = Attempts(), list[Deferred[None]]()
+        while True:
+            await first_of(Deferred.fromCoroutine(self._reading.until_changed(settle_s)), *pauses)
+            try:
+                if (variables := await self.read()) != used:
+                    return variables
+                attempts.succeeded()
+                pauses = []
+            except (CommandError, KVError) as error:
+                pauses = [deferLater(self.channel.reactor, attempts.failed(error, "the program keeps running"))]
+
+
+async def supervise(
+    source: Variables,
+    arguments: Sequence[str],
+    on_change: Turn | signal.Signals,
+    settle_s: float,
+    timing: Timing,
+    signals_group: bool,
+) -> int:
+    """Run the program until it ends by itself or by a signal from outside, and return its status."""
+    reactor, variables = source.channel.reactor, await source.first()
+    with SignalInbox(reactor, timing.stop_timeout_s) as signals:
+        supervisor = Supervisor(
+            reactor=reactor,
+            arguments=arguments,
+            other_than=partial(source.other_than, settle_s=settle_s),
+            on_change=on_change,
+            timing=timing,
+            signals=signals,
+            signals_group=signals_group,
+        )
+        return await supervisor.run(variables)
+
+
+def exec_program(path: str, arguments: Sequence[str], variables: Mapping[str, str]) -> NoReturn:
+    """Replace this process by a program, with these variables added to its environment."""
+    for ignored in (signal.SIGPIPE, signal.SIGXFSZ):  # by Python, which the program would inherit
+        signal.signal(ignored, signal.SIG_DFL)
+    added = {name.encode(): value.encode() for name, value in variables.items()}
+    os.execve(path, list(arguments), {**os.environb, **added})

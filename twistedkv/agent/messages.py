@@ -1,0 +1,17 @@
+"""The agent's messages to its operator."""
+
+from __future__ import annotations
+
+import sys
+from contextlib import suppress
+
+from twistedkv.config.redaction import without_secrets
+from twistedkv.keyspace.printable import printable
+
+
+def say(text: object) -> None:
+    """Print one line on standard error, which the program may share."""
+    line = printable(without_secrets(" ".join(str(text).split())).encode(errors="replace"))
+    with suppress(OSError):  # the reader of standard error has exited; that must not end a registration
+        sys.stderr.write(f"tkv: {line}\n")
+        sys.stderr.flush()

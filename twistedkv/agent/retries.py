@@ -1,0 +1,33 @@
+"""The pauses between the attempts of work that has failed."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from twistedkv.agent.messages import say
+from twistedkv.errors import KVError
+from twistedkv.scheduling.repeatederror import RepeatedError
+
+PAUSES_S: Final = (1.0, 2.0, 4.0, 8.0, 15.0)  # before each further attempt
+
+
+class Attempts:
+    """Reports each failure of repeated work once, and says how long to pause."""
+
+    def __init__(self) -> None:
+        self._failures = 0
+        self._error = RepeatedError()
+
+    def failed(self, error: Exception, consequence: str) -> float:
+        """Returns the pause before the next attempt."""
+        if self._error.is_new(error):
+            say(f"{error}; {consequence}")
+        self._failures += 1
+        if isinstance(error, KVError):
+            return PAUSES_S[0]  # such an attempt only reads keys, and runs no program, so it is repeated soon
+        return PAUSES_S[min(self._failures, len(PAUSES_S)) - 1]
+
+    def succeeded(self) -> None:
+        """The next failure is new."""
+        self._failures = 0
+        self._error.clear()

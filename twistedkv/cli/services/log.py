@@ -1,0 +1,23 @@
+"""Prints the log of the commands for services."""
+
+from __future__ import annotations
+
+from twisted.logger import LogEvent, LogLevel, formatEvent, globalLogBeginner
+
+from twistedkv.agent.messages import say
+from twistedkv.cli.command import settings
+from twistedkv.client.transport.renewal import RENEWAL_LOG
+
+
+def log_to_terminal() -> None:
+    """Print what the client library reports, such as outages and failed checks."""
+
+    def observe(event: LogEvent) -> None:
+        if event.get("log_namespace") == RENEWAL_LOG:
+            return  # every command prints these
+        is_ours = event.get("log_namespace", "").startswith("twistedkv.client.")
+        if event.get("log_level", LogLevel.debug) >= (LogLevel.info if is_ours else LogLevel.error):
+            say(formatEvent(event) + (f": {event['log_failure'].value!r}" if "log_failure" in event else ""))
+
+    if not settings().debug:  # which prints everything
+        globalLogBeginner.beginLoggingTo([observe], redirectStandardIO=False)  # type: ignore[list-item]
