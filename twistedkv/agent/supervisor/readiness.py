@@ -16,10 +16,10 @@ from twisted.internet.interfaces import IReadDescriptor
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
+from twistedkv.protocols.sdnotify import NOTIFY_SOCKET, notify
 from twistedkv.scheduling.deferreds import DeferredGroup
 from twistedkv.scheduling.reactor import Reactor
 
-_VARIABLE: Final = "NOTIFY_SOCKET"
 _READY: Final = b"READY=1"
 # Not STOPPING and MAINPID: the supervisor would apply them to this process, which outlives each of its programs.
 _PASSED_ON: Final = (_READY, b"STATUS=", b"RELOADING=", b"MONOTONIC_USEC=", b"WATCHDOG=", b"EXTEND_TIMEOUT_USEC=")
@@ -36,7 +36,7 @@ def notify_ready() -> None:
 def withholding_readiness(reactor: Reactor) -> Iterator[dict[str, str]]:
     """Yield the variables for a program whose start must not count as ours. Its other notifications are passed on."""
     with closing(Readiness(reactor, withholds_start=True)) as readiness:
-        if os.environ.get(_VARIABLE):
+        if os.environ.get(NOTIFY_SOCKET):
             readiness.listen()
         yield readiness.environment
 
@@ -72,7 +72,7 @@ class Readiness:
         self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_PASSCRED, 1)
         self._socket.bind(f"\0{name}")
         self._reactor.addReader(self)
-        self.environment = {_VARIABLE: f"@{name}"}
+        self.environment = {NOTIFY_SOCKET: f"@{name}"}
 
     def when_ready(self) -> Deferred[None]:
         """Fires when the program has sent READY=1. May be cancelled."""
@@ -118,13 +118,8 @@ class Readiness:
 
 
 def _notify(message: bytes) -> None:
-    address = os.environ.get(_VARIABLE)
-    if not address:
-        return
-    # A supervisor that has gone, or does not read, must neither end nor block this process.
-    with suppress(OSError), socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sender:
-        sender.setblocking(False)
-        sender.sendto(message, f"\0{address[1:]}" if address.startswith("@") else address)
+    with suppress(OSError):  # a supervisor that has gone, or does not read, must not end this process
+        notify(os.environ.get(NOTIFY_SOCKET), message)
 
 
 def _is_descendant(pid: int) -> bool:

@@ -18,6 +18,7 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.logger import ILogObserver, LogEvent, Logger
 from zope.interface import implementer
 
+from twistedkv.protocols.sdnotify import NOTIFY_SOCKET, notify
 from twistedkv.scheduling.periodic import PeriodicCall
 
 JOURNAL: Final = "/run/systemd/journal/socket"
@@ -36,8 +37,7 @@ class ServiceManager:
     """
 
     def __init__(self, environment: Mapping[str, str], reactor: IReactorTime) -> None:
-        address = environment.get("NOTIFY_SOCKET", "")
-        self._address = f"\0{address[1:]}" if address.startswith("@") else address  # an abstract socket
+        self._address = environment.get(NOTIFY_SOCKET)
         mine = environment.get("WATCHDOG_PID") in (None, str(os.getpid()))
         self._interval_s = int(environment.get("WATCHDOG_USEC", "0")) / 1e6 / 2 if mine else 0.0
         self._watchdog = PeriodicCall(reactor, self._interval_s, lambda: self._notify("WATCHDOG=1"))
@@ -59,12 +59,8 @@ class ServiceManager:
         self._watchdog.stopService()
 
     def _notify(self, message: str) -> None:
-        if not self._address:
-            return
         try:
-            with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sender:
-                sender.setblocking(False)
-                sender.sendto(message.encode(), self._address)
+            notify(self._address, message.encode())
         except OSError as error:
             _log.warn("cannot send {message} to systemd: {error}", message=message, error=error)
 
