@@ -26,6 +26,7 @@ from twistedkv.client.discovery.checks import Check, in_thread
 from twistedkv.client.discovery.instances import Instance
 from twistedkv.client.discovery.registration import Offer
 from twistedkv.gocompat.durations import parse_duration_s
+from twistedkv.keyspace.yamlloader import LOADER, YAMLNode, load_nodes
 from twistedkv.scheduling.reactor import Reactor
 from twistedkv.scheduling.repeatederror import RepeatedError
 
@@ -221,10 +222,9 @@ def _decoded(content: bytes) -> str:
 
 
 def _document(text: str) -> Node:
-    loader = getattr(yaml, "CSafeLoader", yaml.SafeLoader)  # only libyaml takes the tabs in JSON
     try:
-        _check_events(yaml.parse(text, loader))
-        documents: list[Node] = [each for each in yaml.compose_all(text, loader) if each.tag != _NULL]
+        _check_nodes(load_nodes(text))
+        documents: list[Node] = [root for root in yaml.compose_all(text, LOADER) if root.tag != _NULL]
     except yaml.MarkedYAMLError as error:
         line = error.problem_mark.line if error.problem_mark else 0
         hint = _syntax_hint(text.split("\n")[max(0, line - 1) : line + 1])
@@ -249,17 +249,15 @@ def _syntax_hint(lines: Sequence[str]) -> str:
     return ""
 
 
-def _check_events(events: Iterable[Any]) -> None:
-    """Find what cannot be left until the nodes are composed."""
-    depth = 0
-    for event in events:
-        line = event.start_mark.line + 1
-        depth += isinstance(event, yaml.CollectionStartEvent) - isinstance(event, yaml.CollectionEndEvent)
-        if depth > _MAX_DEPTH:  # libyaml would overflow the stack
-            raise _LineError(line, "lists and mappings are nested too deeply")
-        if isinstance(event, yaml.ScalarEvent) and (event.tag or "").startswith("!"):
+def _check_nodes(nodes: Iterable[YAMLNode], depth: int = 1) -> None:
+    """Find what cannot be left until PyYAML has resolved the aliases and tags."""
+    for node in nodes:
+        if depth > _MAX_DEPTH and node.kind in ("sequence", "mapping"):  # libyaml would overflow the stack
+            raise _LineError(node.line, "lists and mappings are nested too deeply")
+        if node.kind == "scalar" and node.tag.startswith("!"):
             # YAML would drop the ! of "! grep -q down state", which reverses the check.
-            raise _LineError(line, "put text that begins with ! in quotes")
+            raise _LineError(node.line, "put text that begins with ! in quotes")
+        _check_nodes(node.children, depth + 1)
 
 
 def _offers(document: Node, directory: Path) -> list[Offer]:

@@ -12,10 +12,13 @@ import re
 from codecs import BOM_UTF8, BOM_UTF16_BE, BOM_UTF16_LE
 from collections.abc import Iterable, Iterator
 from pathlib import PurePath
-from typing import Any, Final, NamedTuple, TextIO
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TextIO
 
 from twistedkv.keyspace.formats import RecordError, Warn, explain_failure, refuse_foreign
 from twistedkv.keyspace.settings import read_ini, read_properties, read_toml
+
+if TYPE_CHECKING:
+    from twistedkv.keyspace.yamlloader import YAMLNode
 
 CHUNK: Final = 1 << 18
 _LONGEST_TOKEN: Final = 12  # of JSON other than strings and numbers: a pair of escaped surrogates
@@ -178,85 +181,79 @@ def _read_json(file: TextIO) -> Iterator[Entry]:
 
 
 def _read_yaml(file: TextIO, warn: Warn) -> Iterator[Entry]:
-    import yaml
+    from yaml import YAMLError
 
-    events = map(_check_tag, yaml.parse(file, Loader=getattr(yaml, "CSafeLoader", yaml.SafeLoader)))
+    from twistedkv.keyspace.yamlloader import load_nodes
+
     anchors: dict[str, Any] = {}
 
-    def until_end() -> Iterator[Any]:
-        while not isinstance(event := next(events), yaml.CollectionEndEvent):
-            yield event
-
-    def content_of(event: Any) -> Any:
-        """The string, list or dictionary that begins with this event."""
+    def content_of(node: YAMLNode) -> Any:
+        """The string, list or dictionary of a node."""
+        _check_tag(node)
         content: Any
-        match event:
-            case yaml.AliasEvent() if event.anchor in anchors:
-                return anchors[event.anchor]
-            case yaml.AliasEvent():
-                raise RecordError(f"{_line(event)}: *{event.anchor} is not defined; put text with a * in quotes")
-            case yaml.ScalarEvent():
-                content = _scalar(event)
-            case yaml.SequenceStartEvent():
-                content = [content_of(each) for each in until_end()]
-            case _:
+        match node.kind:
+            case "alias" if node.anchor in anchors:
+                return anchors[node.anchor]
+            case "alias":
+                raise RecordError(f"line {node.line}: *{node.anchor} is not defined; put text with a * in quotes")
+            case "scalar":
+                content = _scalar(node)
+            case "sequence":
+                content = [content_of(item) for item in node.children]
+            case "mapping":
                 content = {}
                 names = set()  # without those that a merge has added
-                for each in until_end():
-                    name = content_of(each)
-                    _add_member(content, each, name, content_of(next(events)))
+                for key in node.children:
+                    name = content_of(key)
+                    _add_member(content, key, name, content_of(next(node.children)))
                     if name in names and name in content:
-                        warn(f"{_line(each)} repeats a name of its mapping, so only the last value counts")
+                        warn(f"line {key.line} repeats a name of its mapping, so only the last value counts")
                     names.add(name)
-        if event.anchor:
-            anchors[event.anchor] = content
+        if node.anchor:
+            anchors[node.anchor] = content
         return content
 
     try:
-        for event in events:
-            if isinstance(event, yaml.SequenceStartEvent):
-                for item in until_end():
-                    yield Entry(content_of(item), f"the record in {_line(item)}", is_listed=True)
-            elif isinstance(event, yaml.MappingStartEvent):
-                yield Entry(content_of(event), f"the mapping in {_line(event)}", is_listed=False)
-            elif isinstance(event, yaml.NodeEvent) and content_of(event):  # a document may be empty
-                raise RecordError(f"{_line(event)}: expected JSON, YAML, TOML, INI, or lines of NAME=value")
-    except yaml.YAMLError as error:
+        for root in load_nodes(file):
+            if root.kind == "sequence":
+                _check_tag(root)
+                for item in root.children:
+                    yield Entry(content_of(item), f"the record in line {item.line}", is_listed=True)
+            elif root.kind == "mapping":
+                yield Entry(content_of(root), f"the mapping in line {root.line}", is_listed=False)
+            elif content_of(root):  # a document may be empty
+                raise RecordError(f"line {root.line}: expected JSON, YAML, TOML, INI, or lines of NAME=value")
+    except YAMLError as error:
         raise RecordError(" ".join(str(error).split())) from None
 
 
-def _check_tag(event: Any) -> Any:
+def _check_tag(node: YAMLNode) -> None:
     """Refuse a tag of another program, such as ``!Ref``, because the value means something else without it."""
-    tag = getattr(event, "tag", None)
-    if tag not in (None, "!") and not tag.startswith(_STANDARD_TAGS):  # "!" only says that the value is a string
+    if node.tag not in ("", "!") and not node.tag.startswith(_STANDARD_TAGS):  # "!" only says that it is a string
         # A password that begins with ! is read as a tag, so the tag is not shown.
-        raise RecordError(f"{_line(event)}: tags such as !Ref are not supported; put text that begins with ! in quotes")
-    return event
+        advice = "put text that begins with ! in quotes"
+        raise RecordError(f"line {node.line}: tags such as !Ref are not supported; {advice}")
 
 
-def _add_member(mapping: dict[Any, Any], event: Any, name: Any, value: Any) -> None:
-    """Add what a YAML mapping has under ``name``, which begins with ``event``."""
+def _add_member(mapping: dict[Any, Any], key: YAMLNode, name: Any, value: Any) -> None:
+    """Add what a YAML mapping has under ``name``, which is the content of ``key``."""
     if not isinstance(name, str | bytes):
-        raise RecordError(f"{_line(event)}: a name must be text; put values such as {{{{ x }}}} in quotes")
+        raise RecordError(f"line {key.line}: a name must be text; put values such as {{{{ x }}}} in quotes")
     merged = value if isinstance(value, list) else [value]
-    if name == "<<" and not getattr(event, "style", "") and all(isinstance(each, dict) for each in merged):
-        for each in merged:  # yaml.org/type/merge.html
-            mapping.update(each | mapping)
+    if name == "<<" and key.is_plain and all(isinstance(source, dict) for source in merged):
+        for source in merged:  # yaml.org/type/merge.html
+            mapping.update(source | mapping)
     else:
         mapping[name] = value
 
 
-def _line(event: Any) -> str:
-    return f"line {event.start_mark.line + 1}"
-
-
-def _scalar(event: Any) -> str | bytes:
-    if event.tag != _BINARY:
-        return str(event.value)
+def _scalar(node: YAMLNode) -> str | bytes:
+    if node.tag != _BINARY:
+        return node.text
     try:
-        return base64.b64decode("".join(event.value.split()), validate=True)
+        return base64.b64decode("".join(node.text.split()), validate=True)
     except ValueError as error:
-        raise RecordError(f"{_line(event)}: invalid base64: {error}") from None
+        raise RecordError(f"line {node.line}: invalid base64: {error}") from None
 
 
 def _is_env(path: PurePath, start: str) -> bool:

@@ -5,9 +5,10 @@ from __future__ import annotations
 import json
 import re
 from codecs import BOM_UTF8
-from collections.abc import Iterable
-from dataclasses import dataclass, field
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
+
+if TYPE_CHECKING:
+    from twistedkv.keyspace.yamlloader import YAMLNode
 
 # Larger or deeper values are not checked, because a member may have to do it between two requests.
 MAX_JSON_BYTES: Final = 2 << 20
@@ -89,11 +90,17 @@ def _line_at(value: bytes, offset: int) -> str:
 def _yaml_mistake(value: bytes) -> str:
     import yaml
 
+    from twistedkv.keyspace.yamlloader import load_nodes
+
     if len(value) > MAX_YAML_BYTES:
         raise _UncheckedError
+    anchors, has_structure = set[str](), False
     try:
-        # Events only: nothing is built, so aliases are not expanded.
-        return _structure_mistake(yaml.parse(value, Loader=getattr(yaml, "CSafeLoader", yaml.SafeLoader)))
+        for root in load_nodes(value):
+            if mistake := _structure_mistake(root, anchors, depth=1):
+                return mistake
+            has_structure |= root.kind in ("sequence", "mapping")
+        return "" if has_structure else _NO_STRUCTURE
     except yaml.reader.ReaderError as error:
         return f"{_line_at(value, error.position)}: a character is not allowed"
     except yaml.MarkedYAMLError as error:
@@ -110,41 +117,20 @@ def _place(mark: Any) -> str:
     return f"line {mark.line + 1}, column {mark.column + 1}"
 
 
-@dataclass(slots=True)
-class _Collection:
-    """A mapping or list whose end has not been read yet."""
-
-    is_mapping: bool
-    nodes: int = 0  # in a mapping, names and values take turns
-    names: set[str] = field(default_factory=set)
-
-
-def _structure_mistake(events: Iterable[Any]) -> str:
-    """The first mistake that YAML's grammar allows, but that programs refuse."""
-    import yaml
-
-    anchors: set[str] = set()
-    stack = [_Collection(is_mapping=False)]
-    has_structure = False
-    for event in events:
-        if isinstance(event, yaml.CollectionEndEvent):
-            stack.pop()
-        if not isinstance(event, yaml.NodeEvent):
-            continue
-        parent = stack[-1]
-        is_name = parent.is_mapping and parent.nodes % 2 == 0
-        parent.nodes += 1
-        if isinstance(event, yaml.AliasEvent) and event.anchor not in anchors:
-            return f"{_place(event.start_mark)}: the alias is not defined"
-        if event.anchor:
-            anchors.add(event.anchor)
-        if isinstance(event, yaml.CollectionStartEvent):
-            has_structure = True
-            stack.append(_Collection(is_mapping=isinstance(event, yaml.MappingStartEvent)))
-            if len(stack) > MAX_YAML_DEPTH:
-                raise _UncheckedError
-        elif is_name and isinstance(event, yaml.ScalarEvent) and event.value != "<<":
-            if event.value in parent.names:
-                return f"{_place(event.start_mark)}: the mapping has this name twice"
-            parent.names.add(event.value)
-    return "" if has_structure else _NO_STRUCTURE
+def _structure_mistake(node: YAMLNode, anchors: set[str], depth: int) -> str:
+    """The first mistake in a node that YAML's grammar allows, but that programs refuse."""
+    if node.kind == "alias" and node.anchor not in anchors:
+        return f"line {node.line}, column {node.column}: the alias is not defined"
+    if node.anchor:
+        anchors.add(node.anchor)
+    if depth >= MAX_YAML_DEPTH and node.kind in ("sequence", "mapping"):
+        raise _UncheckedError
+    names = set()
+    for position, child in enumerate(node.children):
+        if node.kind == "mapping" and position % 2 == 0 and child.kind == "scalar" and child.text != "<<":
+            if child.text in names:
+                return f"line {child.line}, column {child.column}: the mapping has this name twice"
+            names.add(child.text)
+        if mistake := _structure_mistake(child, anchors, depth + 1):
+            return mistake
+    return ""

@@ -1,0 +1,51 @@
+"""Loads YAML as nodes that have line numbers. Scalars stay text, and aliases are not expanded.
+
+PyYAML is slow to import, so modules that seldom see YAML import this one only when they need it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Any, Final, Literal, TextIO
+
+import yaml
+
+LOADER: Final = getattr(yaml, "CSafeLoader", yaml.SafeLoader)  # only libyaml takes the tabs in JSON
+
+_KINDS: Final[dict[type, Any]] = {
+    yaml.ScalarEvent: "scalar",
+    yaml.AliasEvent: "alias",
+    yaml.SequenceStartEvent: "sequence",
+    yaml.MappingStartEvent: "mapping",
+}
+
+
+@dataclass(slots=True)
+class YAMLNode:
+    """A YAML node whose children are parsed on demand, so they must be consumed before the next node."""
+
+    kind: Literal["scalar", "alias", "sequence", "mapping"]
+    line: int  # from 1, like the column
+    column: int
+    anchor: str | None  # that it defines, or that an alias refers to
+    tag: str
+    text: str  # of a scalar
+    is_plain: bool  # it is neither in quotes nor a block of text
+    children: Iterator[YAMLNode]  # in a mapping, names and values alternate
+
+
+def load_nodes(source: str | bytes | TextIO) -> Iterator[YAMLNode]:
+    """The root of each document. A syntax error raises YAMLError when the iteration reaches it."""
+    return _nodes(yaml.parse(source, LOADER))
+
+
+def _nodes(events: Iterator[Any]) -> Iterator[YAMLNode]:
+    for event in events:
+        if kind := _KINDS.get(type(event)):
+            mark, tag, text = event.start_mark, getattr(event, "tag", None) or "", getattr(event, "value", "")
+            children = _nodes(events) if kind in ("sequence", "mapping") else iter(())
+            is_plain = not getattr(event, "style", "")
+            yield YAMLNode(kind, mark.line + 1, mark.column + 1, event.anchor, tag, text, is_plain, children)
+        elif isinstance(event, yaml.CollectionEndEvent):
+            return
