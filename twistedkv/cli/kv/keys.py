@@ -23,7 +23,6 @@ from twistedkv.cli.arguments import (
 from twistedkv.cli.command import Command, settings
 from twistedkv.cli.completion import complete_key
 from twistedkv.cli.failures import CommandError, SignalError, Status, as_command_error
-from twistedkv.cli.kv.prefixes import check_prefix
 from twistedkv.cli.options import complete_words
 from twistedkv.cli.output import show_response
 from twistedkv.cli.session import ask, ask_first_server, run_connected
@@ -32,7 +31,6 @@ from twistedkv.client.transport.retry import is_transient
 from twistedkv.errors import Code, CompactedError, KVError, RateLimitedError
 from twistedkv.gocompat.durations import parse_duration_s
 from twistedkv.gocompat.words import parse_int
-from twistedkv.keyspace.prefixes import may_lack_slash
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.keys import FROM_KEY, prefix_end, prefix_range
 from twistedkv.pb.methods import Method, Q, R
@@ -143,7 +141,7 @@ def get(
     response = None
     prefix = os.fsencode(arguments[0]) if selection["prefix"] else b""
     unseen = prefix if print_value_only or count_only else b""  # otherwise the output shows what it selects
-    if at is None and not stream and not may_lack_slash(unseen):
+    if at is None and not stream and not (unseen and _may_lack_slash(unseen)):
         with suppress(CompactedError):  # _get repeats the request and explains the error
             response = ask_first_server(methods.RANGE, request)
     if response is None:
@@ -198,11 +196,18 @@ def compaction(text: str, physical: bool) -> None:
     click.echo(f"compacted revision {revision}")
 
 
+def _may_lack_slash(prefix: bytes) -> bool:
+    from twistedkv.keyspace.prefixes import may_lack_slash  # a command without --prefix starts faster without it
+
+    return may_lack_slash(prefix)
+
+
 def ask_deleting(method: Method[Q, R], request: Q, deletions: Iterable[pb.DeleteRangeRequest]) -> R:
     """Make a call that has these deletions. Warn first about each prefix that selects more than was probably meant."""
-    prefixes = [each.key for each in deletions if may_lack_slash(each.key) and each.range_end == prefix_end(each.key)]
+    prefixes = [span.key for span in deletions if span.range_end == prefix_end(span.key) and _may_lack_slash(span.key)]
     if not prefixes:
         return ask(method, request)
+    from twistedkv.cli.kv.prefixes import check_prefix
 
     async def check_and_ask(channel: Channel) -> R:
         for prefix in dict.fromkeys(prefixes):
@@ -325,6 +330,7 @@ async def _get(
 ) -> pb.RangeResponse:
     """Get a range, as of a time unless that is None. Warn if ``prefix`` seems to lack its slash."""
     from twistedkv.cli.keyspace.revisions import compaction_error, parse_past_time, resolve_point  # imports Twisted
+    from twistedkv.cli.kv.prefixes import check_prefix
 
     if at is not None:
         request.revision = await resolve_point(channel, parse_past_time(at, "; for a revision, use --rev"))
