@@ -36,10 +36,11 @@ while True:
 # What ``tkv run`` does after it has read the keys. The first argument is the time limit of a stop.
 _SUPERVISOR = """
 import sys
-from twistedkv.cli import main, programs, session
-programs.program.KILL_AFTER_S = 0
+from twistedkv.agent import supervisor
+from twistedkv.cli import main, session
+supervisor.program.KILL_AFTER_S = 0
 reactor = session.process_reactor()
-work = lambda: programs.run_program(reactor, sys.argv[2:], {}, float(sys.argv[1]))
+work = lambda: supervisor.run_program(reactor, sys.argv[2:], {}, float(sys.argv[1]))
 main._invoke = lambda *_: session.run_reactor(work, reactor)
 main.run()
 """

@@ -40,20 +40,22 @@ while :; do wait; done
 # Each command leaves an orphan, and fails. Popen reports success if something else has taken the status.
 _FAILING_COMMANDS = """
 from twisted.internet import reactor, threads
-from twistedkv.cli import programs, session
+from twistedkv.agent import supervisor
+from twistedkv.cli import session
 from twistedkv.scheduling.commands import run_command
 def check():
     return {run_command(["sh", "-c", "true & exit 3"], timeout_s=600).returncode for _ in range(30)}
 async def work():
-    with programs.SignalInbox(reactor):
+    with supervisor.SignalInbox(reactor):
         print("statuses", await threads.deferToThread(check))
 session.run_reactor(work, reactor)
 """
 _RELOADING = """
 from twisted.internet import reactor
-from twistedkv.cli import programs, session
+from twistedkv.agent import supervisor
+from twistedkv.cli import session
 async def work():
-    with programs.SignalInbox(reactor) as signals:
+    with supervisor.SignalInbox(reactor) as signals:
         print("ready", flush=True)
         await signals.until_stop(None, on_hangup=lambda: print("reloaded", flush=True))
 session.run_reactor(work, reactor)
@@ -198,7 +200,8 @@ class StopTests(Case):
 
     def test_unkillable(self) -> None:
         """A process that SIGKILL does not end, such as another user's, is named and left behind."""
-        self.prepare_supervisor("programs.program._GIVE_UP_AFTER_S = 0; programs.family.Process.send = lambda *_: None")
+        no_kill = "supervisor.processtree.Process.send = lambda *_: None"
+        self.prepare_supervisor(f"supervisor.program._GIVE_UP_AFTER_S = 0; {no_kill}")
         self.launch("./supervise 0 sh -c 'setsid ./server & while [ ! -e go ]; do sleep 0.05; done; exit 3'")
         server = self.server_pid()
         (self.home / "go").touch()
