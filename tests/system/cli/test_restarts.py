@@ -27,7 +27,7 @@ while line := os.read(0, 100):
 """
 # Makes tkv print each change that it has read.
 _REPORT_CHANGES: Final = """
-from twistedkv.cli.services.run import Variables
+from twistedkv.agent.environment import Variables
 async def reporting(*arguments, other_than=Variables.other_than, **options):
     variables = await other_than(*arguments, **options)
     restarts.say("A=" + variables["A"])
@@ -53,7 +53,7 @@ class RestartTests(ProgramCase):
         address = "@" + os.fsdecode(self.supervisor.getsockname()[1:])
         code = (
             f"import os; os.environ['NOTIFY_SOCKET'] = {address!r}\n"
-            "from twistedkv.cli.services import restarts; restarts.TURN_TTL_S = 600\n"  # this machine may pause
+            "from twistedkv.agent.supervisor import restarts; restarts.TURN_TTL_S = 600\n"  # this machine may pause
             f"{patch}\n"
             "from twistedkv.cli.main import run; run()"
         )

@@ -1,0 +1,44 @@
+"""Reading keys at one revision, and waiting for their changes."""
+
+from __future__ import annotations
+
+from tests.support.memorycommands import MemoryCommandCase
+from twistedkv.agent.reads import MAX_SETTLE_S, Reading
+
+
+class ReadingTests(MemoryCommandCase):
+    def setUp(self) -> None:
+        super().setUp()
+        self.reading = Reading(self.channel())
+        self.put("b", "old")
+        self.run_now(self.reading.read(b"a/", True))
+
+    def test_one_revision(self) -> None:
+        """A later read does not see a change since the first one, but the change is not missed."""
+        self.put("b", "new")
+        self.assertEqual(self.run_now(self.reading.read(b"b", False)), {b"b": b"old"})
+        changed = self.begin(self.reading.until_changed(1))
+        self.cluster.advance(1.2)
+        self.successResultOf(changed)
+
+    def test_settling(self) -> None:
+        """Neither other keys nor an outage count, and changes that never rest count after a while."""
+        changed = self.begin(self.reading.until_changed(1))
+        self.put("b", "new")
+        self.cluster.stop(1)
+        self.cluster.advance(20)
+        self.cluster.down.clear()
+        self.cluster.advance(5)
+        for _ in range(int(2 * MAX_SETTLE_S)):
+            self.assertNoResult(changed)
+            self.put("a/1", "x")
+            self.cluster.advance(0.54)
+        self.successResultOf(changed)
+
+    def test_compaction(self) -> None:
+        """Changes that were compacted count."""
+        self.put("a/1", "x")
+        self.compact(self.put("b", "new"))
+        changed = self.begin(self.reading.until_changed(1))
+        self.cluster.advance(2)
+        self.successResultOf(changed)
