@@ -17,7 +17,7 @@ from twistedkv.app.pki.files.shared import shared_authority
 from twistedkv.cli.main import main
 from twistedkv.pb.etcdserver_pb2 import Metadata
 from twistedkv.raft.messages import HardState
-from twistedkv.server.snapshot import restore as restoring
+from twistedkv.server.snapshot import memberdata
 from twistedkv.storage.backend import Bucket
 from twistedkv.storage.postgresql.log import PostgreSQLWithLog
 from twistedkv.storage.sql.backend import SQLBackend
@@ -150,7 +150,7 @@ class RestoreTests(StorageCase):
         def fail(*arguments: object) -> None:
             raise OSError(ENOSPC, "No space left on device")
 
-        patch = self.patch(restoring, "create_wal", fail)
+        patch = self.patch(memberdata, "create_wal", fail)
         self.assertIn("no space", str(self.restore("failed", *storage, f"--ca={first.key.parent}").exception))
         patch.restore()
         result = self.restore("data", *storage, f"--ca={second.key.parent}")

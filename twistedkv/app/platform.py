@@ -44,7 +44,7 @@ if TYPE_CHECKING:
     from twistedkv.server.backup.place import Place
     from twistedkv.server.bootstrap.founding import Founding
     from twistedkv.server.builder import MemberStorage
-    from twistedkv.server.diagnosis.rehearsals import Job
+    from twistedkv.server.diagnosis.backupverifier import Job
     from twistedkv.server.member import Member
     from twistedkv.server.parts import Host
 
@@ -113,11 +113,11 @@ class Platform:
 
         return place_at(config.backup_dir)
 
-    def run_trial(self, job: Job, interrupted: Event) -> Rehearsal:
-        """Restore the backups in another process; see :func:`twistedkv.server.diagnosis.trial.run_trial`. Blocks."""
-        from twistedkv.server.diagnosis.trial import run_trial
+    def run_verify_worker(self, job: Job, interrupted: Event) -> Rehearsal:
+        """Verify the backups in another process; see :mod:`twistedkv.app.restore.verifyworker`. Blocks."""
+        from twistedkv.app.restore.verifyworker import run_verify_worker
 
-        return run_trial(job, interrupted)
+        return run_verify_worker(job, interrupted)
 
     # --- network -------------------------------------------------------------------------------------
 

@@ -14,10 +14,10 @@ from tests.simulation.machines.clock import EPOCH_S
 from tests.support.encryption import keyring
 from twistedkv.raft.messages import Entry
 from twistedkv.server.backup.archive import Archive
-from twistedkv.server.backup.choice import AmbiguousError
 from twistedkv.server.backup.names import Backup
 from twistedkv.server.backup.place import BackupError
 from twistedkv.server.backup.replay import Restored, restore_moment
+from twistedkv.server.backup.restoreplan import AmbiguousError
 from twistedkv.server.backup.spans import Target, spans_of
 from twistedkv.server.snapshot.load import load_state
 from twistedkv.storage.memory import MemoryBackend

@@ -8,7 +8,7 @@ from tests.simulation.machines.bucket import SimulatedBucket
 from tests.support.encryption import keyring
 from twistedkv.app.pki.cluster.records import authorities_of
 from twistedkv.app.pki.files.signing import date_of
-from twistedkv.app.pki.restoring import Outcome, Sources, plan_trust
+from twistedkv.app.restore.trustplan import Outcome, Sources, plan_trust
 from twistedkv.config.load import load_config
 from twistedkv.pb.certificates_pb2 import Issued
 from twistedkv.server.backup.archive import Archive

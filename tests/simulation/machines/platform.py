@@ -18,6 +18,7 @@ from tests.simulation.machines.observed import ObservedLog
 from tests.simulation.machines.workers import SimulatedWorker
 from twistedkv.app.healing.fetching import Fetcher
 from twistedkv.app.platform import Platform
+from twistedkv.app.restore.verifyworker import restore_newest
 from twistedkv.config.options import Config
 from twistedkv.raft.config import RaftConfig
 from twistedkv.raft.refill import Refill
@@ -26,8 +27,7 @@ from twistedkv.scheduling.turns import Slicer
 from twistedkv.server.backup.archive import Archive
 from twistedkv.server.bootstrap.founding import Founding
 from twistedkv.server.builder import MemberStorage, build_member
-from twistedkv.server.diagnosis.rehearsals import Job
-from twistedkv.server.diagnosis.trial import restore_newest
+from twistedkv.server.diagnosis.backupverifier import Job
 from twistedkv.server.member import Member
 from twistedkv.storage.encryption.sources import read_keyring
 from twistedkv.storage.keyring import Keyring
@@ -113,7 +113,7 @@ class SimulatedPlatform(Platform):
     def backup_place(self, config: Config) -> SimulatedBucket:
         return SimulatedBucket(self._world.bucket, self.random, lambda: self._machine.condition.bucket)
 
-    def run_trial(self, job: Job, interrupted: object) -> Any:
+    def run_verify_worker(self, job: Job, interrupted: object) -> Any:
         archive = Archive(self.backup_place(self._machine.config), read_keyring(job.key_file, job.key_command))
         return restore_newest(archive, job.series, MemoryBackend())
 

@@ -10,9 +10,9 @@ from tests.support.clients.twistedkvctl import TWISTEDKVCTL, CommandCase, run
 from tests.support.encryption import NEW, OLD, keyring, write_keys
 from tests.support.servers.cluster import until
 from tests.support.servers.processes import TwistedkvProcess, free_ports
+from twistedkv.app.restore.verifyworker import run_verify_worker
 from twistedkv.pb.diagnosis_pb2 import Rehearsal
-from twistedkv.server.diagnosis.rehearsals import DIRECTORY_NAME, Job
-from twistedkv.server.diagnosis.trial import run_trial
+from twistedkv.server.diagnosis.backupverifier import DIRECTORY_NAME, Job
 
 
 class DoctorTests(CommandCase):
@@ -55,9 +55,9 @@ class DoctorTests(CommandCase):
         interrupted = Event()
         interrupted.set()
         for result, reason in (
-            (run_trial(job._replace(database_bytes=1 << 60), Event()), "free space"),
-            (run_trial(job, interrupted), "did not end"),
-            (run_trial(job, Event()), "status -9"),
+            (run_verify_worker(job._replace(database_bytes=1 << 60), Event()), "free space"),
+            (run_verify_worker(job, interrupted), "did not end"),
+            (run_verify_worker(job, Event()), "status -9"),
         ):
             self.assertEqual(result.outcome, Rehearsal.NOT_TESTED)
             self.assertIn(reason, result.reason)

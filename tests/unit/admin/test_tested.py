@@ -6,12 +6,12 @@ from datetime import UTC, datetime, timedelta
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.facts import member, probe_of
+from twistedkv.admin.backupverification import choose_members, examine_rehearsal
 from twistedkv.admin.checks import examine
 from twistedkv.admin.encryption import check_keys
 from twistedkv.admin.facts import NO_DIAGNOSIS, ClusterFacts, Level, MemberFacts
 from twistedkv.admin.links import check_links
 from twistedkv.admin.probe import Metrics, Probe
-from twistedkv.admin.restores import choose_members, examine_rehearsal
 from twistedkv.pb.diagnosis_pb2 import InspectResponse, Link, Rehearsal, RehearseResponse
 from twistedkv.pb.rpc_pb2 import ResponseHeader
 

@@ -26,8 +26,8 @@ from twistedkv.protocols.rpc import Call, MethodTable, ServerMethod
 from twistedkv.quotas.builder import MemberQuotas
 from twistedkv.server.auth.passwords import Passwords
 from twistedkv.server.auth.tokens import Tokens
+from twistedkv.server.diagnosis.backupverifier import BackupVerifier
 from twistedkv.server.diagnosis.links import LinkTester
-from twistedkv.server.diagnosis.rehearsals import Rehearsals
 from twistedkv.server.lease.forward import LeaseForward
 from twistedkv.server.lease.keys import LeaseKeys
 from twistedkv.server.lease.primary import PrimaryLessor
@@ -106,7 +106,7 @@ def all_methods(
     certificates: Iterable[ServerMethod],
     delete_user: DeleteUser,
     find_authors: FindAuthors | None = None,
-    rehearsals: Rehearsals | None = None,
+    rehearsals: BackupVerifier | None = None,
 ) -> MethodTable:
     """All methods that a member serves. Those for ``certificates`` work on its files, so the caller creates them."""
     applier, database, requests = member.state.applier, member.state.database, member.requests

@@ -9,8 +9,8 @@ from twistedkv.errors import Code, RPCError
 from twistedkv.pb.diagnosis_pb2 import InspectResponse, RehearseRequest
 from twistedkv.pb.methods import INSPECT, REHEARSE
 from twistedkv.protocols.rpc import Call, ServerMethod
+from twistedkv.server.diagnosis.backupverifier import LIMIT_S, BackupVerifier
 from twistedkv.server.diagnosis.links import LinkTester
-from twistedkv.server.diagnosis.rehearsals import LIMIT_S, Rehearsals
 from twistedkv.server.replies import ResponseHeaders, replying
 from twistedkv.storage.keyring import Keyring
 
@@ -29,7 +29,7 @@ class DiagnosisService:
     links: LinkTester
     peer_urls: Sequence[str]
     keyring: Keyring | None
-    rehearsals: Rehearsals | None
+    rehearsals: BackupVerifier | None
 
     def methods(self) -> list[ServerMethod]:
         """The methods of this service, for the method table."""

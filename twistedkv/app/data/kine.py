@@ -21,7 +21,7 @@ from sqlalchemy.exc import SQLAlchemyError
 
 from twistedkv.app.data.urls import open_backend, storage_place, without_password
 from twistedkv.server.etcdfiles.database import BATCH_BYTES, BATCH_ROWS, ClusterPart, cluster_records, meta_records
-from twistedkv.server.snapshot.restore import ROW_BYTES
+from twistedkv.server.snapshot.memberdata import ROW_BYTES
 from twistedkv.state.lease import GrantedLease, encode_record, record_key
 from twistedkv.state.v2.records import load_store
 from twistedkv.state.v2.tree import V2Store
@@ -155,7 +155,7 @@ class _LiveKey(NamedTuple):
 
 
 class KineTable:
-    """The table in one transaction; a :class:`~twistedkv.server.snapshot.restore.Source`.
+    """The table in one transaction; a :class:`~twistedkv.server.snapshot.memberdata.Source`.
 
     Needs memory for the names of all live keys, but not for their values.
 

@@ -17,7 +17,6 @@ from typing import Final, cast
 
 from twistedkv.app.data.directory import DATABASE_NAME, LOCK_NAME, DataDirectoryError, is_ours
 from twistedkv.app.data.kine import check_other_file, open_kine, storage_url
-from twistedkv.app.data.restoring import installed
 from twistedkv.app.data.stopped import kept_if_complete, locked, read_wal
 from twistedkv.app.data.urls import (
     former_storage,
@@ -26,7 +25,8 @@ from twistedkv.app.data.urls import (
     without_password,
 )
 from twistedkv.app.data.wal import choose_location, find_wal, location_in
-from twistedkv.app.pki.restoring import RestoredTrust
+from twistedkv.app.restore.trustplan import RestoredTrust
+from twistedkv.app.restore.trustsources import installed
 from twistedkv.config.options import Config
 from twistedkv.files.private import sync_directory
 from twistedkv.server.bootstrap.founding import Founding, check_advertised, check_named, new_cluster
@@ -35,7 +35,7 @@ from twistedkv.server.etcdfiles.datadir import read_member
 from twistedkv.server.etcdfiles.saved import OnProgress
 from twistedkv.server.ids import META_MEMBER
 from twistedkv.server.snapshot.load import load_state, open_etcd_file
-from twistedkv.server.snapshot.restore import META_ORIGIN, Source, WithRecords, begin_anew, write_member
+from twistedkv.server.snapshot.memberdata import META_ORIGIN, Source, WithRecords, begin_anew, write_member
 from twistedkv.state.apply import META_APPLIED_INDEX
 from twistedkv.storage.backend import Backend, BackendError, Bucket
 from twistedkv.storage.encryption.database import EncryptedBackend, encrypted
@@ -70,7 +70,7 @@ def restore_member(
             the member also finds the WAL without that option.
         bump_revision: see :meth:`~twistedkv.server.etcdfiles.database.EtcdFile.batches`.
         progress: called while the file is converted.
-        trust: see :func:`~twistedkv.app.data.restoring.trust_for`.
+        trust: see :func:`~twistedkv.app.restore.trustsources.trust_for`.
 
     Raises:
         BootstrapError: the cluster does not include this member.

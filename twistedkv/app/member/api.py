@@ -29,7 +29,7 @@ from twistedkv.protocols.rpc import CallObserver, ServerMethod
 from twistedkv.quotas.builder import MemberQuotas
 from twistedkv.server.auth.passwords import Passwords, patient_threads
 from twistedkv.server.auth.tokens import Tokens
-from twistedkv.server.diagnosis.rehearsals import Rehearsals
+from twistedkv.server.diagnosis.backupverifier import BackupVerifier
 from twistedkv.server.member import Member
 from twistedkv.server.membership.reconfiguration import Reconfiguration
 
@@ -59,7 +59,7 @@ class ClientPortsService(Service):
         audit: Audit | None,
         find_authors: FindAuthors | None,
         certificates: list[ServerMethod],
-        rehearsals: Rehearsals | None,
+        rehearsals: BackupVerifier | None,
         delete_user: DeleteUser,
     ) -> None:
         config, reactor = member.config, platform.reactor

@@ -44,7 +44,7 @@ from twistedkv.scheduling.periodic import PeriodicCall
 from twistedkv.server.auth.tokens import Tokens, open_tokens
 from twistedkv.server.backup.automatic import AutoBackup
 from twistedkv.server.backup.shipping import Shipper
-from twistedkv.server.diagnosis.rehearsals import Rehearsals
+from twistedkv.server.diagnosis.backupverifier import BackupVerifier
 from twistedkv.server.member import Member
 from twistedkv.server.membership.address import PeerAddress
 from twistedkv.server.membership.reconfiguration import Reconfiguration
@@ -320,14 +320,14 @@ class _Assembly:
         audit = Audit(self._metrics, self._member.state.applier, audit_log.write, wall_s)
         return audit, partial(audit_log.find_authors, created_s=recorded_since_s(config.data_dir) or wall_s())
 
-    def _add_rehearsals(self) -> Rehearsals:
-        rehearsals = Rehearsals(
+    def _add_rehearsals(self) -> BackupVerifier:
+        rehearsals = BackupVerifier(
             config=self._config,
             applier=self._member.state.applier,
             quota=self._member.requests.quota,
             clock=self._reactor,
             worker=self._platform.new_worker("rehearsals"),
-            run_trial=self._platform.run_trial,
+            run_verify_worker=self._platform.run_verify_worker,
         )
         self._tree.add("rehearsals", rehearsals)
         return rehearsals

@@ -16,7 +16,7 @@ from typing import IO, TYPE_CHECKING, Any
 
 import click
 
-from twistedkv.cli.admin.moments import list_spans, newest_location, series_option, time_ms
+from twistedkv.cli.admin.restorepoints import list_spans, newest_location, series_option, time_ms
 from twistedkv.cli.arguments import (
     exact_arguments,
     ignored_timeout_option,
@@ -274,7 +274,7 @@ def snapshot_status(file: str, series: str, skip_hash_check: bool, **keys: str) 
     """
     from twistedkv.server.etcdfiles.saved import snapshot_status, verify_checksum
     from twistedkv.server.snapshot.load import open_etcd_file
-    from twistedkv.server.snapshot.restore import try_restore
+    from twistedkv.server.snapshot.memberdata import try_restore
 
     with file_errors(), snapshot_input(file, keyring_from(keys), series) as fetched, progress("Reading") as report:
         if not skip_hash_check:
@@ -365,7 +365,7 @@ def restore(
     if mark_compacted != bool(bump_revision):
         raise CommandError("--mark-compacted required if --bump-revision > 0", Status.BAD_ARGUMENTS)
     location, target = _wanted(file, at, rev, index, series)
-    from twistedkv.cli.admin.restore import Request, restore_and_report
+    from twistedkv.cli.admin.restoreoutput import Request, restore_and_report
 
     show_taken_settings()
     if not flags["initial_cluster"] and (old := member_settings().get("initial-cluster")):
@@ -417,7 +417,7 @@ def verify(
     if max_age_s is not None and (at is not None or rev or index):
         raise CommandError("--max-age cannot be used with --at, --rev or --index", Status.BAD_ARGUMENTS)
     location, target = _wanted(place, at, rev, index, series)
-    from twistedkv.cli.admin.restore import Request, rehearse_and_report
+    from twistedkv.cli.admin.restoreoutput import Request, rehearse_and_report
 
     keyring = keyring_from(keys)
     request = Request(

@@ -80,7 +80,7 @@ def import_data(
     source, target = arguments[0], Path(arguments[-1])
     origin: Path | str = Path(source)
     from twistedkv.app.data.offline import import_kine, import_member, restore_member
-    from twistedkv.app.data.restoring import trust_for
+    from twistedkv.app.restore.trustsources import trust_for
     from twistedkv.config.load import load_config
     from twistedkv.server.etcdfiles.saved import verify_checksum
 

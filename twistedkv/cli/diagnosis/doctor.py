@@ -13,10 +13,10 @@ from typing import Final
 
 import click
 
+from twistedkv.admin.backupverification import PATIENCE_S, rehearse_restores
 from twistedkv.admin.facts import Finding, Level, collect_facts
 from twistedkv.admin.hashes import compare_data
 from twistedkv.admin.production import examine_production
-from twistedkv.admin.restores import PATIENCE_S, rehearse_restores
 from twistedkv.cli.command import Command, settings
 from twistedkv.cli.diagnosis.health import examine_with_health, may_health_explain, survey
 from twistedkv.cli.options import cluster_options

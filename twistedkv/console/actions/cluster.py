@@ -6,11 +6,11 @@ from collections.abc import AsyncGenerator, Mapping
 from dataclasses import replace
 from typing import Any, Final
 
+from twistedkv.admin.backupverification import PATIENCE_S, rehearse_restores
 from twistedkv.admin.checks import examine
 from twistedkv.admin.facts import Finding, Level, ask_members, collect_facts
 from twistedkv.admin.hashes import compare_data
 from twistedkv.admin.membership.changes import add, promote, remove, transfer_leadership
-from twistedkv.admin.restores import PATIENCE_S, rehearse_restores
 from twistedkv.admin.servers import get_cluster_status, get_status
 from twistedkv.client import methods
 from twistedkv.client.transport.endpoints import Endpoint

@@ -21,17 +21,17 @@ from twistedkv.errors import MustStopError
 from twistedkv.raft.messages import SnapshotMeta
 from twistedkv.server.backup.archive import Archive, no_progress, path_of
 from twistedkv.server.backup.changes import Change, read_piece
-from twistedkv.server.backup.choice import History, Plan, choose
 from twistedkv.server.backup.names import Piece, folder_of
 from twistedkv.server.backup.place import PART_BYTES, BackupError
+from twistedkv.server.backup.restoreplan import History, Plan, choose
 from twistedkv.server.backup.spans import Moment, Target
 from twistedkv.server.etcdfiles.database import ClusterPart, EtcdFile, SnapshotDamagedError
 from twistedkv.server.etcdfiles.saved import OnProgress, verify_checksum
 from twistedkv.server.etcdfiles.writer import StateCopy
 from twistedkv.server.persistence.timerecorder import TimeRecorder
 from twistedkv.server.snapshot.load import load_state, open_etcd_file
+from twistedkv.server.snapshot.memberdata import observed
 from twistedkv.server.snapshot.offline import OfflineApplier
-from twistedkv.server.snapshot.restore import observed
 from twistedkv.state.apply import META_SERIES
 from twistedkv.state.cluster.members import Membership
 from twistedkv.state.v2.clusternodes import create_nodes

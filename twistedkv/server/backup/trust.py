@@ -3,7 +3,7 @@
 A snapshot has the trust of its own moment, but a restore of any moment needs the latest. So each member writes a
 *trust file* within seconds of a change, and deletes its earlier ones. Its name in the folder of the series is
 ``trust-INDEX-MEMBER``, and it has a line with a SHA-256, and then JSON. The CA's key is only in the head of an
-encrypted file, as in a snapshot. :mod:`twistedkv.app.pki.restoring` decides what a restore makes of it.
+encrypted file, as in a snapshot. :mod:`twistedkv.app.restore.trustplan` decides what a restore makes of it.
 """
 
 from __future__ import annotations

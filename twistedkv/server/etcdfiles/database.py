@@ -3,7 +3,7 @@
 The file is a snapshot, or ``member/snap/db`` in a data directory, written by twistedkv or by etcd 3.4 or later. It has
 the keys, leases, alarms and users. The caller provides the log index and the members: for a snapshot from another
 member, they are in its message (:mod:`twistedkv.server.etcdfiles.reader`); a restored cluster has new ones
-(:mod:`twistedkv.server.snapshot.restore`).
+(:mod:`twistedkv.server.snapshot.memberdata`).
 
 We check that pages are inside the file, keys ascend and messages can be decoded. bbolt pages have no checksums, so this
 does not detect damaged values. Source: etcd ``server/storage/schema``.

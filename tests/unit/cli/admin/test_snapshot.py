@@ -27,7 +27,7 @@ from twistedkv.cli.main import main
 from twistedkv.config.load import KNOWN, load_config
 from twistedkv.config.sources import parse_flags
 from twistedkv.raft.messages import ConfState, HardState
-from twistedkv.server.snapshot import restore as restoring
+from twistedkv.server.snapshot import memberdata
 from twistedkv.server.snapshot.load import load_state
 from twistedkv.state.apply import Loaded
 from twistedkv.storage.backend import Batch, Bucket
@@ -244,7 +244,7 @@ class RestoreTests(FileCase):
             (shared / "file").touch()
             raise KeyboardInterrupt
 
-        self.patch(restoring, "create_wal", interrupt)
+        self.patch(memberdata, "create_wal", interrupt)
         self.refusal()
         self.refusal("--wal-dir", str(self.directory / "new" / "log"))
         (shared / "file").unlink()

@@ -15,15 +15,15 @@ from tests.support.storage.databases import sqlite_at
 from tests.support.wires import WiredCase, founder
 from tests.unit.server.backup.shippingcase import OPTIONS, ShippingCase, state_in
 from tests.unit.server.backup.support import MemoryPlace, tasks_of
-from twistedkv.cli.admin import moments
+from twistedkv.cli.admin import restorepoints
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.pb.raft_pb2 import ConfChange, ConfChangeRemoveNode
 from twistedkv.server.backup import backlog, shipping
 from twistedkv.server.backup.archive import Archive
-from twistedkv.server.backup.choice import choose
 from twistedkv.server.backup.names import Piece, Taken, folder_of
 from twistedkv.server.backup.place import BackupError
 from twistedkv.server.backup.replay import restore_moment
+from twistedkv.server.backup.restoreplan import choose
 from twistedkv.server.backup.spans import Target, spans_of
 from twistedkv.server.ids import META_CLUSTER
 from twistedkv.state.apply import META_PARENT
@@ -231,7 +231,7 @@ class ShippingTests(ShippingCase):
         for text in (self.refused(), str(self.tkv("status").exception)):
             self.assertEqual(re.findall(r"--series (\w+)", text), [old["series"], "f" * 16])
         self.assertEqual(self.tkv("status", "--series", old["series"]).exit_code, 0)
-        self.patch(moments, "_can_ask", lambda: True)
+        self.patch(restorepoints, "_can_ask", lambda: True)
         self.answers = "3\n1\n"
         self.assertEqual(self.restored(), state)
 

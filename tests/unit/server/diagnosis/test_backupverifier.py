@@ -10,13 +10,13 @@ from tests.support.encryption import NEW, OLD, keyring
 from tests.support.station import HeldWorker
 from tests.support.wires import WiredCase
 from tests.unit.server.backup.support import MemoryPlace, tasks_of
+from twistedkv.app.restore.verifyworker import restore_newest
 from twistedkv.errors import StoppedError
 from twistedkv.pb.diagnosis_pb2 import Rehearsal
 from twistedkv.server.backup.archive import Archive
 from twistedkv.server.backup.names import Backup, Piece
 from twistedkv.server.backup.trust import TrustFile
-from twistedkv.server.diagnosis.rehearsals import DIRECTORY_NAME, HANGS_S, RECENT_S, Rehearsals
-from twistedkv.server.diagnosis.trial import restore_newest
+from twistedkv.server.diagnosis.backupverifier import DIRECTORY_NAME, HANGS_S, RECENT_S, BackupVerifier
 from twistedkv.state.cluster.levels import level_entry
 from twistedkv.storage.memory import MemoryBackend
 
@@ -39,13 +39,13 @@ class SchedulingTests(RehearsalCase):
         (self.leftover / "of a power cut").mkdir(parents=True)
         self.thread = HeldWorker()
         self.trials = []
-        self.service = Rehearsals(
+        self.service = BackupVerifier(
             config=member.config,
             applier=member.state.applier,
             quota=member.requests.quota,
             clock=self.clock,
             worker=self.thread,
-            run_trial=self.run_trial,
+            run_verify_worker=self.run_verify_worker,
         )
         self.service.startService()
         self.thread.held = True
@@ -54,7 +54,7 @@ class SchedulingTests(RehearsalCase):
         self.service.stopService()
         super().tearDown()
 
-    def run_trial(self, job, interrupted):
+    def run_verify_worker(self, job, interrupted):
         self.trials.append(job)
         return Rehearsal(outcome=Rehearsal.RESTORED, revision=len(self.trials))
 

@@ -30,7 +30,7 @@ from twistedkv.server.backup.archive import Archive
 from twistedkv.server.backup.names import Taken
 from twistedkv.server.backup.place import Directory
 from twistedkv.server.backup.trust import TrustCopy, TrustFile, pki_files, write_trust
-from twistedkv.server.snapshot import restore as restoring
+from twistedkv.server.snapshot import memberdata
 from twistedkv.state.apply import FEATURE_LEVEL
 from twistedkv.state.cluster.levels import CERTIFICATE_REGISTER
 from twistedkv.state.cluster.register import Register, key_of
@@ -355,7 +355,7 @@ class EncryptedTests(RestoreCase):
                     cleaned.append(number)
 
             cleaned.clear()
-            self.patch(restoring, "create_wal", interrupt)
+            self.patch(memberdata, "create_wal", interrupt)
             for result in (
                 self.restore(),
                 CliRunner().invoke(main, ["snapshot", "verify", str(self.place), *self.keys]),

@@ -1,6 +1,6 @@
 """Finds the latest trust for a restore, and gives it to the new member. Everything here blocks.
 
-:mod:`twistedkv.app.pki.restoring` has the rules, and :mod:`twistedkv.app.data.offline` creates the member.
+:mod:`twistedkv.app.restore.trustplan` has the rules, and :mod:`twistedkv.app.data.offline` creates the member.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from sqlalchemy.exc import SQLAlchemyError
 from twistedkv.app.data.wal import wal_database
 from twistedkv.app.pki.files.directory import CertificateFileError
 from twistedkv.app.pki.files.shared import STATEMENT_TIMEOUT_S, shared_authority
-from twistedkv.app.pki.restoring import RestoredTrust, Sources, plan_trust
+from twistedkv.app.restore.trustplan import RestoredTrust, Sources, plan_trust
 from twistedkv.config.options import Config
 from twistedkv.files.private import make_directory, replace_file
 from twistedkv.server.backup.archive import Archive, no_progress

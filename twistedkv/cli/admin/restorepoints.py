@@ -17,10 +17,10 @@ from twistedkv.cli.terminal import prompting
 
 if TYPE_CHECKING:
     from twistedkv.server.backup.archive import Archive
-    from twistedkv.server.backup.choice import AmbiguousError, Choice
     from twistedkv.server.backup.location import Location
     from twistedkv.server.backup.place import Place
     from twistedkv.server.backup.replay import Restored
+    from twistedkv.server.backup.restoreplan import AmbiguousError, Choice
     from twistedkv.server.backup.spans import Target
 
 _MAX_SKEW_S: Final = 5  # a backup that is dated further ahead than this shows a wrong clock
@@ -81,7 +81,7 @@ def settled(archive: Archive, target: Target, series: str) -> tuple[Target, str]
 
     Without a terminal, it returns its arguments, and the restore fails with a list of the choices.
     """
-    from twistedkv.server.backup.choice import choose
+    from twistedkv.server.backup.restoreplan import choose
 
     return _asking(lambda *request: choose(archive, *request), target, series)
 
@@ -89,8 +89,8 @@ def settled(archive: Archive, target: Target, series: str) -> tuple[Target, str]
 def newest_location(place: Place, series: str) -> Location:
     """The newest snapshot in a place. Asks for the series as :func:`settled` does."""
     from twistedkv.server.backup.archive import Archive
-    from twistedkv.server.backup.choice import newest_snapshot
     from twistedkv.server.backup.location import Location
+    from twistedkv.server.backup.restoreplan import newest_snapshot
     from twistedkv.server.backup.spans import Target
 
     archive = Archive(place, keyring=None)  # listing the backups needs no key
@@ -99,7 +99,7 @@ def newest_location(place: Place, series: str) -> Location:
 
 
 def _asking(attempt: Callable[[Target, str], object], target: Target, series: str) -> tuple[Target, str]:
-    from twistedkv.server.backup.choice import AmbiguousError
+    from twistedkv.server.backup.restoreplan import AmbiguousError
 
     while _can_ask():  # the chosen series may have the time twice
         try:

@@ -18,10 +18,10 @@ import click
 
 from twistedkv.admin.ages import age_text
 from twistedkv.app.data.offline import check_can_restore, count_keys, restore_member
-from twistedkv.app.data.restoring import Origin, trust_for
 from twistedkv.app.data.urls import shown_storage
-from twistedkv.app.pki.restoring import ROOT_DAYS, Outcome, RestoredTrust, names_of
-from twistedkv.cli.admin.moments import settled, show_moment
+from twistedkv.app.restore.trustplan import ROOT_DAYS, Outcome, RestoredTrust, names_of
+from twistedkv.app.restore.trustsources import Origin, trust_for
+from twistedkv.cli.admin.restorepoints import settled, show_moment
 from twistedkv.cli.failures import CommandError
 from twistedkv.cli.memberoptions import config_file, member_settings, taken_settings
 from twistedkv.cli.output import write_lines

@@ -32,8 +32,14 @@ from twistedkv.server.backup.place import BackupError
 from twistedkv.server.backup.replay import restore_moment
 from twistedkv.server.backup.spans import Target
 from twistedkv.server.backup.trust import latest_trust
+from twistedkv.server.diagnosis.backupverifier import (
+    LIMIT_S,
+    MIN_FREE_DISK_BYTES,
+    MIN_FREE_MEMORY_BYTES,
+    Job,
+    not_tested,
+)
 from twistedkv.server.diagnosis.headroom import free_memory_bytes
-from twistedkv.server.diagnosis.rehearsals import LIMIT_S, MIN_FREE_DISK_BYTES, MIN_FREE_MEMORY_BYTES, Job, not_tested
 from twistedkv.server.etcdfiles.database import SnapshotDamagedError
 from twistedkv.server.snapshot.load import load_state
 from twistedkv.storage.backend import Backend, BackendError, DamagedError
@@ -51,7 +57,7 @@ _JOB_NAME: Final = "job.json"  # not an argument, because the command for the ke
 _START: Final = f"import sys; sys.path[:] = sys.argv[2:]; from {__name__} import main; main(sys.argv[1])"
 
 
-def run_trial(job: Job, interrupted: Event) -> Rehearsal:
+def run_verify_worker(job: Job, interrupted: Event) -> Rehearsal:
     """Start the process, and block until it has ended. Another thread may set ``interrupted`` to kill it."""
     directory = Path(job.directory)
     shutil.rmtree(directory, ignore_errors=True)

@@ -11,9 +11,9 @@ from twistedkv.config.load import load_config
 from twistedkv.raft.messages import Entry
 from twistedkv.server.backup.archive import Archive
 from twistedkv.server.backup.changes import Applied, options_of, write_link, write_piece
-from twistedkv.server.backup.choice import AmbiguousError, choose, newest_snapshot
 from twistedkv.server.backup.names import Link, Taken
 from twistedkv.server.backup.place import BackupError
+from twistedkv.server.backup.restoreplan import AmbiguousError, choose, newest_snapshot
 from twistedkv.server.backup.spans import Target
 
 A, B, C = (letter * 16 for letter in "abc")

@@ -34,7 +34,7 @@ _log = Logger()
 
 
 class Job(NamedTuple):
-    """What :mod:`twistedkv.server.diagnosis.trial` is to restore."""
+    """What :mod:`twistedkv.app.restore.verifyworker` is to restore."""
 
     place: str
     series: str
@@ -51,12 +51,12 @@ def not_tested(reason: str) -> Rehearsal:
 
 
 @dataclass(kw_only=True, eq=False)
-class Rehearsals(Service):
+class BackupVerifier(Service):
     """The rehearsals of a member with ``--backup-dir``.
 
     Args:
         worker: a thread for this service only, which the service starts and stops. It may hang.
-        run_trial: see :func:`twistedkv.server.diagnosis.trial.run_trial`.
+        run_verify_worker: see :func:`twistedkv.app.restore.verifyworker.run_verify_worker`.
     """
 
     config: Config
@@ -64,7 +64,7 @@ class Rehearsals(Service):
     quota: Quota
     clock: IReactorTime
     worker: StorageWorker
-    run_trial: Callable[[Job, Event], Rehearsal]
+    run_verify_worker: Callable[[Job, Event], Rehearsal]
 
     def __post_init__(self) -> None:
         self._directory = self.config.data_dir.absolute() / DIRECTORY_NAME
@@ -148,7 +148,7 @@ class Rehearsals(Service):
             member_pid=os.getpid(),
         )
         try:
-            return await self.worker.run(self.run_trial, job, self._stopping).addTimeout(HANGS_S, self.clock)
+            return await self.worker.run(self.run_verify_worker, job, self._stopping).addTimeout(HANGS_S, self.clock)
         except TimeoutError:
             return not_tested(f"it hangs; check that {config.backup_dir} responds")
         except CancelledError:
