@@ -1,4 +1,4 @@
-"""Has members rehearse a restore of their newest backup. Only they are sure to have the credentials and the key."""
+"""Asks members for a test restore of their newest backup. Only they are sure to have the credentials and the key."""
 
 from __future__ import annotations
 

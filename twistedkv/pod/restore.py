@@ -7,6 +7,7 @@ pod restores. Each step can be repeated.
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -15,14 +16,19 @@ from pathlib import Path
 from threading import Thread
 from typing import Final
 
-from twistedkv.cli.main import run as run_tkv
+from twistedkv.app.restore import BackupSource, RestoreRequest, restore
+from twistedkv.app.restore.pointintime import RESTORE_ERRORS
+from twistedkv.app.restore.report import restore_lines, root_login_lines
+from twistedkv.cli.failures import file_error
 from twistedkv.config.options import Config
+from twistedkv.config.redaction import without_secrets
 from twistedkv.files.private import replace_file
 from twistedkv.keyspace.timeparse import parse_time
 from twistedkv.pod.authority import FirstAuthority, created_s
 from twistedkv.pod.ledger import Ledger, Plan
 from twistedkv.pod.neighbours import Neighbours, log
 from twistedkv.server.backup.archive import Archive, no_progress, place_at
+from twistedkv.server.backup.location import Location
 from twistedkv.server.backup.place import BackupError
 from twistedkv.server.backup.replay import rebuilt
 from twistedkv.server.backup.spans import Target
@@ -160,7 +166,7 @@ class Restore:
         return answers[0] if answers else None
 
     def _choose(self) -> Plan:
-        """Rehearse the restore, which finds the exact moment, and does not use the ID up if the backup is unusable."""
+        """Replay the backups, which finds the exact moment, and does not use the ID up if the backup is unusable."""
         request, config = self._request, self._config
         self._neighbours.report(f"checking the backups in {request.place}")
         try:
@@ -180,34 +186,37 @@ class Restore:
         self._neighbours.report(f"restoring {request.place} with {' '.join(plan.moment)}")
         given_ca = self._given_ca(plan)
         self._authority.uninstall()
-        options: dict[str, str | Path | None] = {
+        settings: dict[str, object] = {
             "name": config.name,
-            "ca": given_ca,
             "data-dir": config.data_dir,
             "wal-dir": config.wal_dir,
             "storage": config.storage,
             "storage-password-command": config.storage_password_command,
             "encryption-key-file": config.encryption_key_file,
             "encryption-key-command": config.encryption_key_command,
+            "log-in-storage": config.log_in_storage,
+            "allow-plaintext": True,
             "initial-cluster": str(config.initial_cluster),
             "initial-advertise-peer-urls": ",".join(map(str, config.initial_advertise_peer_urls)),
             # Members from before this restore must not be taken for those after it.
             "initial-cluster-token": f"{config.initial_cluster_token}-{request.id}",
         }
-        arguments = [f"--{flag}={value}" for flag, value in options.items() if value]
-        arguments.append("--none-started")  # see finish()
-        if config.log_in_storage:
-            arguments.append("--log-in-storage")
-        if request.bump_revision:
-            arguments += [f"--bump-revision={request.bump_revision}", "--mark-compacted"]
+        options = {flag: str(value) for flag, value in settings.items() if value}
+        series, target = plan.series_and_target()
         try:
-            run_tkv(["snapshot", "restore", request.place, *plan.moment, *arguments])  # no other process sees the URL
-        except SystemExit as ended:
-            if not ended.code:
-                return
+            location, keyring = Location(place_at(request.place)), keyring_of(config)
+            source = BackupSource(
+                name=request.place, location=location, target=target, series=series, keyring=keyring, ca=given_ca
+            )
+            wanted = RestoreRequest(source, options, request.bump_revision, has_none_started=True)  # see finish()
+            result = restore(wanted)
+        except RESTORE_ERRORS as error:
+            text = file_error(error) if isinstance(error, OSError) else str(error)
+            print(f"Error: {without_secrets(text)}", file=sys.stderr)
             if given_ca is not None:
                 log(_CA_ADVICE)
-            raise
+            raise SystemExit(1) from error
+        print(*restore_lines(wanted, result), *root_login_lines(result), sep="\n", file=sys.stderr, flush=True)
 
     def _given_ca(self, plan: Plan) -> Path | None:
         """The directory with the cluster's CA, if the backup needs one. The restore checks that it is the current CA.

@@ -18,20 +18,18 @@ from tests.simulation.machines.observed import ObservedLog
 from tests.simulation.machines.workers import SimulatedWorker
 from twistedkv.app.healing.fetching import Fetcher
 from twistedkv.app.platform import Platform
-from twistedkv.app.restore.verifyworker import restore_newest
+from twistedkv.app.restore.verifyworker import verify_newest
 from twistedkv.config.options import Config
 from twistedkv.raft.config import RaftConfig
 from twistedkv.raft.refill import Refill
 from twistedkv.scheduling.slices import SliceSize
 from twistedkv.scheduling.turns import Slicer
-from twistedkv.server.backup.archive import Archive
 from twistedkv.server.bootstrap.founding import Founding
 from twistedkv.server.builder import MemberStorage, build_member
 from twistedkv.server.diagnosis.backupverifier import Job
 from twistedkv.server.member import Member
 from twistedkv.storage.encryption.sources import read_keyring
 from twistedkv.storage.keyring import Keyring
-from twistedkv.storage.memory import MemoryBackend
 from twistedkv.storage.wal.directory import WALDirectory
 from twistedkv.storage.wal.files import DamagedEndError, Recovered, WALDamagedError
 
@@ -114,8 +112,8 @@ class SimulatedPlatform(Platform):
         return SimulatedBucket(self._world.bucket, self.random, lambda: self._machine.condition.bucket)
 
     def run_verify_worker(self, job: Job, interrupted: object) -> Any:
-        archive = Archive(self.backup_place(self._machine.config), read_keyring(job.key_file, job.key_command))
-        return restore_newest(archive, job.series, MemoryBackend())
+        keyring = read_keyring(job.key_file, job.key_command)
+        return verify_newest(self.backup_place(self._machine.config), keyring, job.series)
 
     # --- network -------------------------------------------------------------------------------------
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 import fcntl
 import hashlib
 from collections.abc import Iterator, Mapping
-from contextlib import closing, contextmanager
+from contextlib import AbstractContextManager, closing, contextmanager, nullcontext
 from io import BufferedReader
 from pathlib import Path
 from typing import Final, cast
@@ -25,8 +25,6 @@ from twistedkv.app.data.urls import (
     without_password,
 )
 from twistedkv.app.data.wal import choose_location, find_wal, location_in
-from twistedkv.app.restore.trustplan import RestoredTrust
-from twistedkv.app.restore.trustsources import installed
 from twistedkv.config.options import Config
 from twistedkv.files.private import sync_directory
 from twistedkv.server.bootstrap.founding import Founding, check_advertised, check_named, new_cluster
@@ -34,8 +32,8 @@ from twistedkv.server.etcdfiles.database import ClusterPart, SnapshotDamagedErro
 from twistedkv.server.etcdfiles.datadir import read_member
 from twistedkv.server.etcdfiles.saved import OnProgress
 from twistedkv.server.ids import META_MEMBER
-from twistedkv.server.snapshot.load import load_state, open_etcd_file
-from twistedkv.server.snapshot.memberdata import META_ORIGIN, Source, WithRecords, begin_anew, write_member
+from twistedkv.server.snapshot.load import open_etcd_file
+from twistedkv.server.snapshot.memberdata import META_ORIGIN, Source, begin_anew, write_member
 from twistedkv.state.apply import META_APPLIED_INDEX
 from twistedkv.storage.backend import Backend, BackendError, Bucket
 from twistedkv.storage.encryption.database import EncryptedBackend, encrypted
@@ -50,52 +48,6 @@ from twistedkv.storage.wal.files import WAL
 
 # In a data directory without data: certificates, what a file system creates, and the lock.
 _ALLOWED: Final = {"pki", "fixtures", "lost+found", LOCK_NAME}
-
-
-def restore_member(
-    config: Config,
-    snapshot: Path,
-    wal_dir: Path | None,
-    *,
-    bump_revision: int,
-    progress: OnProgress,
-    trust: RestoredTrust,
-) -> None:
-    """Create the data of a new cluster's member from a snapshot. After an error nothing is left.
-
-    Args:
-        config: names the new cluster, the data directory and the database, which must both be empty.
-        snapshot: any database file of etcd's or ours. The caller has verified its checksum, if it has one.
-        wal_dir: the member's ``--wal-dir``. The data directory gets a link to the WAL, if its path is free, so that
-            the member also finds the WAL without that option.
-        bump_revision: see :meth:`~twistedkv.server.etcdfiles.database.EtcdFile.batches`.
-        progress: called while the file is converted.
-        trust: see :func:`~twistedkv.app.restore.trustsources.trust_for`.
-
-    Raises:
-        BootstrapError: the cluster does not include this member.
-        SnapshotDamagedError: the snapshot is damaged.
-        CertificateFileError: the database has another CA.
-        DataDirectoryError, BackendError: there is data already, or it cannot be written.
-        OSError, WALError: the snapshot cannot be read, or the WAL not written.
-    """
-    founding, wal_path = _plan_cluster(config, wal_dir)
-    digest = _hash_of(snapshot)
-    digest.update(trust.digest.encode())
-    with open_etcd_file(snapshot) as file:
-        founding, cluster = begin_anew(founding, file, bump_revision)
-        _create_member(
-            config,
-            wal_path,
-            digest,
-            WithRecords(file, trust.records),
-            cluster,
-            founding,
-            bump_revision,
-            progress,
-            link=True,
-            pki=trust.files,
-        )
 
 
 def import_member(config: Config, source: Path, wal_dir: Path | None, progress: OnProgress) -> None:
@@ -125,15 +77,17 @@ def import_member(config: Config, source: Path, wal_dir: Path | None, progress: 
         path = Path(database.name)
         with open_etcd_file(path) as file:
             founding, cluster = read_member(member / "snap", wal_dir or member / "wal", file)
-            _create_member(config, config.wal_directory, _hash_of(path), file, cluster, founding, 0, progress)
+            digest, keyring = hash_of(path), keyring_of(config)
+            create_member(config, config.wal_directory, digest, file, cluster, founding, 0, progress, keyring=keyring)
 
 
 def import_kine(config: Config, endpoint: str, wal_dir: Path | None, progress: OnProgress) -> int:
     """Create the data of a new cluster's member from the table of a stopped kine, and return its revision.
 
-    After an error nothing is left. The table never changes. The other arguments are those of :func:`restore_member`.
+    After an error nothing is left. The table never changes.
 
     Args:
+        config: names the new cluster, the data directory and the database, which must both be empty.
         endpoint: the path of an SQLite database, or a URL as kine takes it.
 
     Raises:
@@ -142,11 +96,11 @@ def import_kine(config: Config, endpoint: str, wal_dir: Path | None, progress: O
     """
     url = storage_url(endpoint)
     check_other_file(url, config.storage)
-    founding, wal_path = _plan_cluster(config, wal_dir)
+    founding, wal_path = plan_cluster(config, wal_dir)
     with open_kine(url) as table:
         founding, cluster = begin_anew(founding, table, 0)
-        digest = hashlib.sha256(table.identity)
-        _create_member(config, wal_path, digest, table, cluster, founding, 0, progress, link=True)
+        digest, keyring = hashlib.sha256(table.identity), keyring_of(config)
+        create_member(config, wal_path, digest, table, cluster, founding, 0, progress, keyring=keyring, link=True)
     return table.revision
 
 
@@ -160,7 +114,7 @@ def defragment(config: Config) -> None:
     location = location_in(open_backend(config.storage, config.storage_password_command))
     if not was_used and (location is None or not location.exists()):
         raise DataDirectoryError(f"{config.data_dir} is not a data directory of twistedkv")
-    with _database(config, keyring_of(config)) as backend:
+    with locked_database(config, keyring_of(config)) as backend:
         elsewhere = former_storage(config.data_dir, config.storage)
         if elsewhere and META_APPLIED_INDEX not in backend.records(Bucket.META):
             raise BackendError(f"{without_password(config.storage)} is empty: this member's data is in {elsewhere}")
@@ -169,22 +123,7 @@ def defragment(config: Config) -> None:
         backend.sync()
 
 
-def count_keys(config: Config, keyring: Keyring | None) -> int:
-    """Load the data of a stopped member as its start does, and return the number of its keys.
-
-    Raises:
-        DataDirectoryError, BackendError: the member is running, or its database cannot be used.
-    """
-    with _database(config, keyring) as backend:
-        return len(load_state(backend, config).store.index)
-
-
-def check_can_restore(config: Config, wal_dir: Path | None) -> None:
-    """Raise the errors of :func:`restore_member` that need no snapshot, because fetching one can take long."""
-    _plan_cluster(config, wal_dir)
-
-
-def _plan_cluster(config: Config, wal_dir: Path | None) -> tuple[Founding, Path]:
+def plan_cluster(config: Config, wal_dir: Path | None) -> tuple[Founding, Path]:
     """Check that a member of a new cluster can be created. Returns its identity, and the directory of its WAL."""
     check_named(config.initial_cluster, config.name)
     check_advertised(config.initial_cluster, config.name, config.initial_advertise_peer_urls)
@@ -194,13 +133,14 @@ def _plan_cluster(config: Config, wal_dir: Path | None) -> tuple[Founding, Path]
     return founding, wal_path
 
 
-def _hash_of(path: Path) -> hashlib._Hash:
+def hash_of(path: Path) -> hashlib._Hash:
+    """The SHA-256 of a snapshot's content."""
     with open_content(path) as content:
         content.seek(0)  # on some systems, a path in /dev/fd shares its position
         return hashlib.file_digest(cast(BufferedReader, content), "sha256")
 
 
-def _create_member(
+def create_member(
     config: Config,
     wal_path: Path,
     digest: hashlib._Hash,
@@ -210,8 +150,9 @@ def _create_member(
     bump_revision: int,
     progress: OnProgress,
     *,
+    keyring: Keyring | None,
     link: bool = False,
-    pki: Mapping[str, bytes | None] | None = None,
+    certificates: AbstractContextManager[None] | None = None,
 ) -> None:
     """Create the directories, the database and the WAL, or what an earlier attempt has left to do.
 
@@ -219,16 +160,15 @@ def _create_member(
         wal_path: the directory of the WAL, unless the WAL belongs in the database.
         digest: identifies the content of ``file``.
         link: whether a link in the data directory leads to a WAL that is elsewhere.
-        pki: see :attr:`RestoredTrust.files`.
+        certificates: installs the member's certificates, and removes them if writing the data fails.
     """
     _check_no_other_wal(config, wal_path)
     digest.update(b"%x %d" % (founding.cluster_id, bump_revision))
     origin = b"%d %b" % (cluster.meta.index, digest.hexdigest().encode())  # see META_ORIGIN
-    keyring = keyring_of(config)
     with (
         kept_if_complete(config.data_dir, is_ours),
         kept_if_complete(wal_path.parent, lambda name: name in _names_of(wal_path)),
-        _database(config, keyring) as backend,
+        locked_database(config, keyring) as backend,
     ):
         meta = backend.records(Bucket.META)
         _check_no_other_member(config, meta, founding)
@@ -243,7 +183,7 @@ def _create_member(
         record_storage(config.data_dir, config.storage)
         if link and location is directory:
             _link_wal(config.data_dir / "wal", wal_path)
-        with installed(config, pki or {}, keyring):
+        with certificates or nullcontext():
             if existing is None:
                 if isinstance(backend, EncryptedBackend) and not meta:
                     backend.note_unused()
@@ -299,7 +239,7 @@ def _names_of(wal_path: Path) -> tuple[str, str]:
 
 
 @contextmanager
-def _database(config: Config, keyring: Keyring | None) -> Iterator[Backend]:
+def locked_database(config: Config, keyring: Keyring | None) -> Iterator[Backend]:
     """Open the database, with a lock on the data directory."""
     backend = encrypted(open_backend(config.storage, config.storage_password_command), keyring)
     with locked(config.data_dir), closing(backend):

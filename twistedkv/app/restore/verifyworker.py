@@ -1,4 +1,4 @@
-"""Restores the newest moment of a member's backups in a process of its own, and keeps nothing.
+"""Verifies a running member's backups for ``tkv doctor``, in a process of its own.
 
 A restore computes in Python for as long as it runs. On a thread, it would take the GIL from the reactor and could not
 be ended, and a lack of memory would kill the member.
@@ -16,22 +16,20 @@ import signal
 import subprocess
 import sys
 import tempfile
-from contextlib import closing, suppress
+from contextlib import suppress
 from pathlib import Path
 from threading import Event, Thread
 from typing import Final, NamedTuple, NoReturn
 
-from sqlalchemy import URL
-
-from twistedkv.config.load import load_config
+from twistedkv.app.data.directory import DataDirectoryError
+from twistedkv.app.pki.files.directory import CertificateFileError
+from twistedkv.app.restore.pointintime import BackupSource, verify
 from twistedkv.gocompat.sizes import size_text
 from twistedkv.pb.diagnosis_pb2 import Rehearsal
 from twistedkv.scheduling.commands import run_command
-from twistedkv.server.backup.archive import Archive, place_at
-from twistedkv.server.backup.place import BackupError
-from twistedkv.server.backup.replay import restore_moment
-from twistedkv.server.backup.spans import Target
-from twistedkv.server.backup.trust import latest_trust
+from twistedkv.server.backup.archive import place_at
+from twistedkv.server.backup.location import Location
+from twistedkv.server.backup.place import BackupError, Place
 from twistedkv.server.diagnosis.backupverifier import (
     LIMIT_S,
     MIN_FREE_DISK_BYTES,
@@ -41,15 +39,13 @@ from twistedkv.server.diagnosis.backupverifier import (
 )
 from twistedkv.server.diagnosis.headroom import free_memory_bytes
 from twistedkv.server.etcdfiles.database import SnapshotDamagedError
-from twistedkv.server.snapshot.load import load_state
-from twistedkv.storage.backend import Backend, BackendError, DamagedError
-from twistedkv.storage.encryption.database import encrypted
+from twistedkv.storage.backend import BackendError, DamagedError
 from twistedkv.storage.encryption.sources import read_keyring
-from twistedkv.storage.sql.backend import SQLBackend
-from twistedkv.storage.sql.sqlite import SQLite
+from twistedkv.storage.keyring import Keyring
+from twistedkv.storage.wal.files import SEGMENT_BYTES
+from twistedkv.storage.wal.format import WALError
 
 _COPIES: Final = 3  # of the database at one time: the snapshot, the temporary database, and the journal of that
-_ATTEMPTS: Final = 3  # members may delete old backups while they are read
 _GUARD_S: Final = 0.1  # between two looks at the free space and memory
 _NICENESS: Final = 5  # more would keep it from ever ending on a busy machine
 _JOB_NAME: Final = "job.json"  # not an argument, because the command for the keys may have a secret
@@ -63,7 +59,7 @@ def run_verify_worker(job: Job, interrupted: Event) -> Rehearsal:
     shutil.rmtree(directory, ignore_errors=True)
     try:
         directory.mkdir(0o700)
-        needed_bytes = _COPIES * job.database_bytes + MIN_FREE_DISK_BYTES
+        needed_bytes = _COPIES * job.database_bytes + SEGMENT_BYTES + MIN_FREE_DISK_BYTES
         if shutil.disk_usage(directory).free < needed_bytes:
             return not_tested(f"that needs {size_text(needed_bytes)} of free space in {directory.parent}")
         (directory / _JOB_NAME).write_text(json.dumps(job._asdict()))
@@ -80,27 +76,17 @@ def run_verify_worker(job: Job, interrupted: Event) -> Rehearsal:
     return Rehearsal.FromString(ended.stdout)
 
 
-def restore_newest(archive: Archive, series: str, backend: Backend) -> Rehearsal:
-    """Restore the newest moment into an open database, and load that as a member does at its start. Blocks.
+def verify_newest(place: Place, keyring: Keyring | None, series: str) -> Rehearsal:
+    """Verify the newest point in time of a series. Blocks.
 
     Raises:
-        BackendError, OSError: the temporary files cannot be written.
+        BackendError, DataDirectoryError, WALError, OSError: the temporary files cannot be written.
     """
-    config = load_config({"value-cache-bytes": "8MiB"}, {})
     try:
-        for attempts_left in reversed(range(_ATTEMPTS)):
-            before = set(archive.backups())
-            try:
-                restore_moment(archive, Target(), backend, config, series)
-                latest_trust(archive, series)  # a restore refuses to go without it
-                break
-            except BackupError:
-                if not attempts_left or before == set(archive.backups()):
-                    raise
-        revision = load_state(backend, config).store.revision
-    except (BackupError, SnapshotDamagedError, DamagedError) as error:
+        result = verify(BackupSource(name=str(place), location=Location(place), series=series, keyring=keyring))
+    except (BackupError, SnapshotDamagedError, DamagedError, CertificateFileError) as error:
         return Rehearsal(outcome=Rehearsal.FAILED, reason=str(error))
-    return Rehearsal(outcome=Rehearsal.RESTORED, revision=revision)
+    return Rehearsal(outcome=Rehearsal.RESTORED, revision=result.revision)
 
 
 # --- in the process ------------------------------------------------------------------------------------------
@@ -116,8 +102,8 @@ def main(job_file: str) -> NoReturn:
     guard.check()
     Thread(target=guard.watch, daemon=True).start()
     try:
-        result = _restore(job)
-    except (BackendError, OSError, MemoryError) as error:
+        result = verify_newest(place_at(job.place), read_keyring(job.key_file, job.key_command), job.series)
+    except (BackendError, DataDirectoryError, WALError, OSError, MemoryError) as error:
         result = not_tested(str(error) or "there is not enough memory")
     except Exception as error:  # it would end a real restore, too
         result = Rehearsal(outcome=Rehearsal.FAILED, reason=f"{type(error).__name__}: {error}")
@@ -130,14 +116,6 @@ def _give_way() -> None:
         os.nice(_NICENESS)
     with suppress(OSError):
         Path("/proc/self/oom_score_adj").write_text("1000")
-
-
-def _restore(job: Job) -> Rehearsal:
-    keyring = read_keyring(job.key_file, job.key_command)
-    database = SQLBackend(SQLite(URL.create("sqlite", database=f"{job.directory}/restored.db")))
-    with closing(encrypted(database, keyring)) as backend:
-        backend.open()
-        return restore_newest(Archive(place_at(job.place), keyring), job.series, backend)
 
 
 class _Guard(NamedTuple):

@@ -1,11 +1,11 @@
-"""``snapshot list``, and how the other commands for snapshots ask for a moment and describe it."""
+"""Lists the points in time that can be restored (``snapshot list``), and asks the user to choose among them."""
 
 from __future__ import annotations
 
 import sys
 from collections.abc import Callable
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, TypeVar
 
 import click
 
@@ -16,14 +16,12 @@ from twistedkv.cli.output import show
 from twistedkv.cli.terminal import prompting
 
 if TYPE_CHECKING:
-    from twistedkv.server.backup.archive import Archive
     from twistedkv.server.backup.location import Location
     from twistedkv.server.backup.place import Place
-    from twistedkv.server.backup.replay import Restored
     from twistedkv.server.backup.restoreplan import AmbiguousError, Choice
     from twistedkv.server.backup.spans import Target
 
-_MAX_SKEW_S: Final = 5  # a backup that is dated further ahead than this shows a wrong clock
+_Result = TypeVar("_Result")
 
 series_option = click.option(
     "--series", metavar="ID", default="", help="Series to use, if the backup location has several."
@@ -76,39 +74,33 @@ def time_ms(text: str) -> int:
         raise CommandError(f"--at: {error}", Status.BAD_ARGUMENTS) from None
 
 
-def settled(archive: Archive, target: Target, series: str) -> tuple[Target, str]:
-    """The target and the series to restore. On a terminal, this asks the user if several could be meant.
-
-    Without a terminal, it returns its arguments, and the restore fails with a list of the choices.
-    """
-    from twistedkv.server.backup.restoreplan import choose
-
-    return _asking(lambda *request: choose(archive, *request), target, series)
-
-
 def newest_location(place: Place, series: str) -> Location:
-    """The newest snapshot in a place. Asks for the series as :func:`settled` does."""
+    """The newest snapshot in a place. Asks for the series as :func:`asking_if_ambiguous` does."""
     from twistedkv.server.backup.archive import Archive
     from twistedkv.server.backup.location import Location
     from twistedkv.server.backup.restoreplan import newest_snapshot
     from twistedkv.server.backup.spans import Target
 
     archive = Archive(place, keyring=None)  # listing the backups needs no key
-    _, series = _asking(lambda _, chosen: newest_snapshot(archive, chosen), Target(), series)
-    return Location(place, newest_snapshot(archive, series).name)
+    newest = asking_if_ambiguous(lambda _, chosen: newest_snapshot(archive, chosen), Target(), series)
+    return Location(place, newest.name)
 
 
-def _asking(attempt: Callable[[Target, str], object], target: Target, series: str) -> tuple[Target, str]:
+def asking_if_ambiguous(attempt: Callable[[Target, str], _Result], target: Target, series: str) -> _Result:
+    """Call ``attempt``. If several targets or series could be meant, ask the user, and call it again.
+
+    Without a terminal, it fails with a list of the choices.
+    """
     from twistedkv.server.backup.restoreplan import AmbiguousError
 
-    while _can_ask():  # the chosen series may have the time twice
+    while True:  # the chosen series may have the time twice
         try:
-            attempt(target, series)
-            break
+            return attempt(target, series)
         except AmbiguousError as error:
+            if not _can_ask():
+                raise
             choice = _ask(error)
             target, series = choice.target, choice.series
-    return target, series
 
 
 def _can_ask() -> bool:
@@ -122,46 +114,3 @@ def _ask(error: AmbiguousError) -> Choice:
     with prompting():
         answer: int = click.prompt("Which one", type=click.IntRange(1, len(error.choices)), err=True)
     return error.choices[answer - 1]
-
-
-# --- describing ----------------------------------------------------------------------------------------------
-
-
-def show_moment(restored: Restored) -> None:
-    """Say which moment was restored, how far that is from the requested one, and what else the place has."""
-    same = f"--series {restored.series} {restored.moment.option}"
-    lines = [f"The data is as of {restored.moment}, {_distance(restored)}. For other members, use: {same}"]
-    if restored.requested_ms is not None:
-        lines.append(_what_follows(restored))
-    if restored.has_clock_step:
-        lines.append("A member's clock was set back during this series, so its times may be wrong. Check the data.")
-    lines += [
-        f"The backup location also has another series: --series {each.series}: {each}" for each in restored.others
-    ]
-    click.echo("\n".join(lines), err=True)
-
-
-def _what_follows(restored: Restored) -> str:
-    """Whether anything may have happened between the restored moment and the requested time."""
-    from twistedkv.server.backup.spans import time_text
-
-    if restored.next_ms is None:
-        return "The backups end there: either nothing was changed later, or the changes have not arrived."
-    if restored.is_vague:
-        return "The next changes were shipped after a restart, without their exact times; --rev can restore them."
-    text = f"The next change is dated {time_text(restored.next_ms)}"
-    if restored.next_ms / 1000 > datetime.now(UTC).timestamp() + _MAX_SKEW_S:
-        return f"{text}. That is in the future, so a clock is wrong, and the change may be earlier; see --rev."
-    return f"{text}."
-
-
-def _distance(restored: Restored) -> str:
-    from twistedkv.admin.ages import age_text
-
-    reached_s = restored.moment.time_ms / 1000
-    if restored.requested_ms is not None:
-        return f"{age_text(restored.requested_ms / 1000 - reached_s)} before the requested time"
-    age_s = datetime.now(UTC).timestamp() - reached_s
-    if age_s < -_MAX_SKEW_S:
-        return f"{age_text(-age_s)} ahead of this machine's clock, so one of the clocks is wrong"
-    return f"{age_text(age_s)} ago"

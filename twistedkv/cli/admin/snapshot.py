@@ -8,9 +8,9 @@ from __future__ import annotations
 import re
 import sys
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import ExitStack, contextmanager
+from contextlib import contextmanager
+from dataclasses import replace
 from datetime import UTC, datetime
-from functools import partial
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any
 
@@ -45,12 +45,12 @@ from twistedkv.errors import KVError
 from twistedkv.gocompat.sizes import size_text
 
 if TYPE_CHECKING:
+    from twistedkv.app.restore import BackupSource
     from twistedkv.client.transport.channel import Channel
     from twistedkv.client.transport.endpoints import Endpoint
     from twistedkv.pb.rpc_pb2 import ResponseHeader
     from twistedkv.server.backup.archive import Fetched
     from twistedkv.server.backup.location import Location
-    from twistedkv.server.backup.spans import Target
     from twistedkv.storage.keyring import Keyring
 
 # Not --initial-cluster and its token, which describe the old cluster.
@@ -364,27 +364,18 @@ def restore(
     """
     if mark_compacted != bool(bump_revision):
         raise CommandError("--mark-compacted required if --bump-revision > 0", Status.BAD_ARGUMENTS)
-    location, target = _wanted(file, at, rev, index, series)
-    from twistedkv.cli.admin.restoreoutput import Request, restore_and_report
+    source = _backup_source(file, at, rev, index, series)
+    from twistedkv.app.restore import RestoreRequest
+    from twistedkv.cli.admin.restoreoutput import restore_and_report
 
     show_taken_settings()
     if not flags["initial_cluster"] and (old := member_settings().get("initial-cluster")):
         click.echo(f"Ignoring {old.source}: without --initial-cluster, the new cluster has one member", err=True)
-    options = _as_options(flags) | {"log-in-storage": str(log_in_storage)}
-    keyring = keyring_from(flags)
-    request = Request(
-        name=file,
-        location=location,
-        open_single=partial(_opened, file, location, keyring),
-        check_hash=not skip_hash_check,
-        target=target,
-        series=series,
-        keyring=keyring,
-        ca=ca,
-        has_none_started=none_started,
-    )
+    options = {name.replace("_", "-"): value for name, value in flags.items() if value}
+    options |= {"allow-plaintext": "true", "log-in-storage": str(log_in_storage)}
+    source = replace(source, keyring=keyring_from(flags), ca=ca, check_hash=not skip_hash_check)
     with file_errors():
-        restore_and_report(request, options, bump_revision)
+        restore_and_report(RestoreRequest(source, options, bump_revision, has_none_started=none_started))
 
 
 @snapshot.command(example="snapshot verify s3://backups/kv --encryption-key-file keys")
@@ -416,29 +407,16 @@ def verify(
     """
     if max_age_s is not None and (at is not None or rev or index):
         raise CommandError("--max-age cannot be used with --at, --rev or --index", Status.BAD_ARGUMENTS)
-    location, target = _wanted(place, at, rev, index, series)
-    from twistedkv.cli.admin.restoreoutput import Request, rehearse_and_report
+    source = _backup_source(place, at, rev, index, series)
+    from twistedkv.cli.admin.restoreoutput import verify_and_report
 
-    keyring = keyring_from(keys)
-    request = Request(
-        name=place,
-        location=location,
-        open_single=partial(_opened, place, location, keyring),
-        check_hash=True,
-        target=target,
-        series=series,
-        keyring=keyring,
-        ca=ca,
-    )
     with file_errors():
-        rehearse_and_report(request, _as_options(keys), max_age_s)
+        verify_and_report(replace(source, keyring=keyring_from(keys), ca=ca), max_age_s)
 
 
-def _wanted(
-    name: str, at: str | None, rev: int | None, index: int | None, series: str
-) -> tuple[Location | None, Target]:
+def _backup_source(name: str, at: str | None, rev: int | None, index: int | None, series: str) -> BackupSource:
     """Where the backups are, and the moment that the options ask for."""
-    if sum(each is not None for each in (at, rev, index)) > 1:
+    if sum(option is not None for option in (at, rev, index)) > 1:
         raise CommandError("use only one of --at, --rev and --index", Status.BAD_ARGUMENTS)
     wants_moment = at is not None or bool(rev or index or series)
     with file_errors():
@@ -446,14 +424,11 @@ def _wanted(
     if wants_moment and not (location is not None and location.is_whole_place):
         text = f"--at, --rev, --index and --series require a directory or s3://BUCKET/PREFIX, and {name} is none"
         raise CommandError(text, Status.BAD_ARGUMENTS)
+    from twistedkv.app.restore import BackupSource
     from twistedkv.server.backup.spans import Target
 
-    return location, Target(time_ms=None if at is None else time_ms(at), revision=rev, last=index)
-
-
-def _as_options(flags: Mapping[str, str]) -> dict[str, str]:
-    """The member's options for the arguments of a command that were given."""
-    return {name.replace("_", "-"): value for name, value in flags.items() if value} | {"allow-plaintext": "true"}
+    target = Target(time_ms=None if at is None else time_ms(at), revision=rev, last=index)
+    return BackupSource(name=name, location=location, stream=_stream(name), target=target, series=series)
 
 
 @click.command(cls=Command, example="hashkv backup.db")
@@ -520,28 +495,20 @@ def keyring_from(options: Mapping[str, str]) -> Keyring | None:
 @contextmanager
 def snapshot_input(name: str, keyring: Keyring | None, series: str = "") -> Iterator[Fetched]:
     """The plain snapshot in a file, an object or standard input (``-``), or the newest one in a place."""
+    from twistedkv.server.backup.manual import open_snapshot
+
     location = _locate(name, wants_place=bool(series))
     if location is not None and location.is_whole_place:
         location = newest_location(location.place, series)
         click.echo(f"Reading {location.place}/{location.name}", err=True)
     elif series:
         raise CommandError(f"--series requires a directory or s3://BUCKET/PREFIX, not {name}", Status.BAD_ARGUMENTS)
-    with _opened(name, location, keyring) as fetched:
+    with open_snapshot(name, location, _stream(name), keyring) as fetched:
         yield fetched
 
 
-@contextmanager
-def _opened(name: str, location: Location | None, keyring: Keyring | None) -> Iterator[Fetched]:
-    from twistedkv.server.backup.manual import snapshot_at, snapshot_in
-
-    with ExitStack() as opened:
-        if location is not None:
-            yield opened.enter_context(snapshot_at(location, keyring))
-        elif name == STREAM:
-            yield opened.enter_context(snapshot_in(sys.stdin.buffer, "the input", keyring))
-        else:
-            file = opened.enter_context(open(name, "rb"))
-            yield opened.enter_context(snapshot_in(file, name, keyring))
+def _stream(name: str) -> IO[bytes] | None:
+    return sys.stdin.buffer if name == STREAM else None
 
 
 @contextmanager

@@ -79,7 +79,8 @@ def import_data(
         raise CommandError("storage import needs an etcd data directory or a snapshot, and TO", Status.BAD_ARGUMENTS)
     source, target = arguments[0], Path(arguments[-1])
     origin: Path | str = Path(source)
-    from twistedkv.app.data.offline import import_kine, import_member, restore_member
+    from twistedkv.app.data.offline import import_kine, import_member
+    from twistedkv.app.restore.newmember import restore_member
     from twistedkv.app.restore.trustsources import trust_for
     from twistedkv.config.load import load_config
     from twistedkv.server.etcdfiles.saved import verify_checksum
@@ -102,10 +103,11 @@ def import_data(
         elif Path(source).is_dir():
             import_member(config, Path(source), log, report)
         else:
-            with snapshot_input(source, keyring_from(keys)) as (path, authority):
+            keyring = keyring_from(keys)
+            with snapshot_input(source, keyring) as (path, authority):
                 verify_checksum(path, report)
                 trust = trust_for(config, path, authority, origin=None, ca=None)
-                restore_member(config, path, log, bump_revision=0, progress=report, trust=trust)
+                restore_member(config, path, log, keyring, bump_revision=0, progress=report, trust=trust)
     click.echo(f"Imported {origin} to {target}", err=True)
 
 

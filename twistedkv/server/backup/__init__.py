@@ -4,7 +4,7 @@ From the bottom up:
 
 - ``place`` and ``bucket`` store named objects. ``names`` says what the objects are called, and ``archive`` compresses
   and encrypts them. ``retention`` decides which ones to delete, and ``changes`` is the format of the changes.
-- ``spans`` finds what can be restored, ``choice`` the objects for one moment, and ``replay`` restores that moment.
+- ``spans`` finds what can be restored, ``restoreplan`` the objects for one moment, and ``replay`` rebuilds that moment.
 - ``location`` and ``manual`` save and read the snapshots that commands name.
 - ``automatic`` and ``shipping`` are two tasks of a member with ``--backup-dir``. ``backlog`` has the changes that
   wait to be shipped.

@@ -6,7 +6,7 @@ The commands talk to the server and to the user, and :mod:`twistedkv.server.back
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from pathlib import Path
 from typing import IO, NamedTuple
 
@@ -79,10 +79,20 @@ def snapshot_at(location: Location, keyring: Keyring | None) -> Iterator[Fetched
 
 
 @contextmanager
-def snapshot_in(file: IO[bytes], name: str, keyring: Keyring | None) -> Iterator[Fetched]:
-    """The plain content of the snapshot in a file or a pipe; see :func:`unpacked`."""
+def open_snapshot(
+    name: str, location: Location | None, stream: IO[bytes] | None, keyring: Keyring | None
+) -> Iterator[Fetched]:
+    """The plain content of the snapshot at ``location``, or else in ``stream``, or else in the file ``name``."""
+    if location is not None:
+        with snapshot_at(location, keyring) as fetched:
+            yield fetched
+        return
     authority: dict[str, str] = {}
-    with unpacked(file, name, keyring, authority) as path, _database_errors(path):
+    with (
+        nullcontext(stream) if stream else open(name, "rb") as file,
+        unpacked(file, "the input" if stream else name, keyring, authority) as path,
+        _database_errors(path),
+    ):
         yield Fetched(path, authority)
 
 

@@ -1,4 +1,4 @@
-"""Rehearses restores of a member's backups when an administrator asks, one at a time, and remembers the last result."""
+"""Runs a test restore of a member's backups when an administrator asks, one at a time, and keeps the last result."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ class Job(NamedTuple):
     series: str
     key_file: str
     key_command: str
-    directory: str  # for temporary files; the trial creates and deletes it
+    directory: str  # for temporary files; the worker creates and deletes it
     database_bytes: int
     member_pid: int
 
@@ -52,7 +52,7 @@ def not_tested(reason: str) -> Rehearsal:
 
 @dataclass(kw_only=True, eq=False)
 class BackupVerifier(Service):
-    """The rehearsals of a member with ``--backup-dir``.
+    """Runs the test restores of a member with ``--backup-dir``.
 
     Args:
         worker: a thread for this service only, which the service starts and stops. It may hang.

@@ -1,4 +1,4 @@
-"""When a member rehearses a restore, and what the rehearsal finds in real backups."""
+"""When a member runs a test restore, and which result its callers get."""
 
 from __future__ import annotations
 
@@ -6,34 +6,22 @@ from pathlib import Path
 
 from twisted.internet.defer import CancelledError, Deferred
 
-from tests.support.encryption import NEW, OLD, keyring
 from tests.support.station import HeldWorker
 from tests.support.wires import WiredCase
-from tests.unit.server.backup.support import MemoryPlace, tasks_of
-from twistedkv.app.restore.verifyworker import restore_newest
 from twistedkv.errors import StoppedError
 from twistedkv.pb.diagnosis_pb2 import Rehearsal
-from twistedkv.server.backup.archive import Archive
-from twistedkv.server.backup.names import Backup, Piece
-from twistedkv.server.backup.trust import TrustFile
 from twistedkv.server.diagnosis.backupverifier import DIRECTORY_NAME, HANGS_S, RECENT_S, BackupVerifier
 from twistedkv.state.cluster.levels import level_entry
-from twistedkv.storage.memory import MemoryBackend
 
 _SERIES = "00112233aabbccdd"
 
 
-class RehearsalCase(WiredCase):
+class SchedulingTests(WiredCase):
     def setUp(self):
         super().setUp()
         self.clock.advance(1_699_999_200)
         (self.only,) = self.cluster(1, backup_dir="s3://backups", heartbeat_interval="5000", election_timeout="50000")
         self.done(self.leader().propose(level_entry(2, _SERIES)))
-
-
-class SchedulingTests(RehearsalCase):
-    def setUp(self):
-        super().setUp()
         member = self.only.member
         self.leftover = member.config.data_dir / DIRECTORY_NAME
         (self.leftover / "of a power cut").mkdir(parents=True)
@@ -110,51 +98,3 @@ class SchedulingTests(RehearsalCase):
         call = self.ask(0)
         self.service.stopService()
         self.failureResultOf(call, StoppedError)
-
-
-class TrialTests(RehearsalCase):
-    def setUp(self):
-        super().setUp()
-        self.place = MemoryPlace()
-        tasks = tasks_of(self.only, self.place)
-        for task in (tasks.shipping, tasks.backup):
-            task.archive.keyring = keyring(OLD)
-            task.startService()
-        self.until(lambda: self.named(Backup))
-        put = self.only.put(b"after the snapshot")
-        self.until(lambda: put.done and not tasks.shipping.backlog)
-        self.revision = put.revision
-        for task in (tasks.shipping, tasks.backup):
-            task.stopService()
-
-    def named(self, kind):
-        return sorted(name for name in self.place.objects if kind.named(name.rpartition("/")[2]))
-
-    def restored(self, *keys):
-        return restore_newest(Archive(self.place, keyring(*keys)), _SERIES, MemoryBackend())
-
-    def test_newest_moment(self):
-        """The changes after the snapshot are restored, too."""
-        self.assertEqual(self.restored(NEW, OLD), Rehearsal(outcome=Rehearsal.RESTORED, revision=self.revision))
-
-    def test_other_key(self):
-        """The reason names the key that is missing."""
-        result = self.restored(NEW)
-        self.assertEqual(result.outcome, Rehearsal.FAILED)
-        self.assertIn(keyring(OLD).current, result.reason)
-
-    def test_damaged_trust(self):
-        """A restore would refuse it."""
-        file = TrustFile(50, 9, _SERIES)
-        self.place.write(file.name, [b"damaged"])
-        result = self.restored(OLD)
-        self.assertEqual(result.outcome, Rehearsal.FAILED)
-        self.assertIn(file.name, result.reason)
-
-    def test_damage(self):
-        """The reason names the damaged snapshot or piece."""
-        for name in (self.named(Piece)[-1], self.named(Backup)[-1]):
-            self.place.objects[name] = self.place.objects[name][:-9]
-            result = self.restored(OLD)
-            self.assertEqual(result.outcome, Rehearsal.FAILED)
-            self.assertIn(name, result.reason)

@@ -1,0 +1,75 @@
+"""restore() and verify() as library calls."""
+
+from __future__ import annotations
+
+import io
+import sys
+import tempfile
+from dataclasses import replace
+from pathlib import Path
+
+from tests.support.encryption import OLD, keyring
+from tests.unit.app.restore.support import SERIES, BackedUpCase
+from twistedkv.app.data.directory import DataDirectoryError
+from twistedkv.app.data.offline import locked_database
+from twistedkv.app.restore import BackupSource, RestoreRequest, restore, verify
+from twistedkv.server.backup.location import Location
+from twistedkv.server.backup.names import Backup, Piece
+from twistedkv.server.backup.place import BackupError
+from twistedkv.server.backup.spans import Target
+from twistedkv.server.snapshot.load import load_state
+
+
+class PointInTimeTests(BackedUpCase):
+    def setUp(self):
+        super().setUp()
+        self.source = BackupSource(name="memory", location=Location(self.place), keyring=keyring(OLD))
+        self.data = Path(self.mktemp()).absolute()
+        self.request = RestoreRequest(self.source, {"data-dir": str(self.data)})
+
+    def test_restore(self):
+        """It creates an encrypted member at the newest point in time, and prints nothing."""
+        output = io.StringIO()
+        for stream in ("stdout", "stderr"):
+            self.patch(sys, stream, output)
+        result = restore(replace(self.request, bump_revision=100))
+        self.assertEqual((result.restored.series, result.restored.moment.revision), (SERIES, self.revision))
+        with locked_database(result.config, keyring(OLD)) as backend:
+            store = load_state(backend, result.config).store
+            self.assertEqual((store.revision, len(store.index)), (self.revision + 100, 1))
+        self.assertEqual(output.getvalue(), "")
+
+    def test_errors(self):
+        """A used data directory and a damaged backup raise their own errors, and the latter leaves no files."""
+        self.place.objects[self.named(Piece)[-1]] = b"damaged"
+        self.assertRaises(BackupError, verify, self.source)
+        self.assertRaises(BackupError, restore, self.request)
+        self.assertFalse(self.data.exists())
+        self.data.mkdir()
+        (self.data / "other").touch()
+        self.assertRaises(DataDirectoryError, restore, self.request)
+
+    def test_verify(self):
+        """It loads the data at the requested point in time, and leaves no files."""
+        self.data.mkdir()
+        self.patch(tempfile, "tempdir", str(self.data))
+        newest = verify(self.source)
+        self.assertEqual((newest.revision, newest.key_count), (self.revision, 1))
+        earlier = verify(replace(self.source, target=Target(revision=self.revision - 1)))
+        self.assertEqual((earlier.revision, earlier.key_count), (self.revision - 1, 0))
+        self.assertEqual(list(self.data.iterdir()), [])
+
+    def test_verify_while_backups_are_deleted(self):
+        """A snapshot that a member deletes during the test is no failure."""
+        place, later, read = self.place, self.place.objects, self.place.read
+        place.objects = {name.replace("twistedkv-2023", "twistedkv-2022"): content for name, content in later.items()}
+        (earlier,) = self.named(Backup)
+
+        def read_after_deletion(name):
+            if name == earlier:
+                place.objects = later
+            return read(name)
+
+        place.read = read_after_deletion
+        self.assertEqual(verify(self.source).revision, self.revision)
+        self.assertNotIn(earlier, place.objects)

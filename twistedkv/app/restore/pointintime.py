@@ -1,0 +1,173 @@
+"""Restores backups to a point in time, or a single snapshot, and verifies a backup by such a restore."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from contextlib import AbstractContextManager, ExitStack, nullcontext
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import IO, Final
+
+from twistedkv.app.data.directory import DataDirectoryError
+from twistedkv.app.data.offline import locked_database, plan_cluster
+from twistedkv.app.pki.files.directory import CertificateFileError
+from twistedkv.app.restore.newmember import restore_member
+from twistedkv.app.restore.trustplan import RestoredTrust
+from twistedkv.app.restore.trustsources import Origin, trust_for
+from twistedkv.config.load import load_config
+from twistedkv.config.options import Config
+from twistedkv.config.sources import ConfigError
+from twistedkv.server.backup.archive import Archive, Fetched, no_progress
+from twistedkv.server.backup.location import Location
+from twistedkv.server.backup.manual import open_snapshot
+from twistedkv.server.backup.place import BackupError
+from twistedkv.server.backup.replay import Rebuilt, Restored, rebuilt
+from twistedkv.server.backup.spans import Span, Target, spans_of
+from twistedkv.server.bootstrap.founding import BootstrapError
+from twistedkv.server.etcdfiles.database import SnapshotDamagedError
+from twistedkv.server.etcdfiles.saved import OnProgress, verify_checksum
+from twistedkv.server.snapshot.load import load_state
+from twistedkv.storage.backend import BackendError
+from twistedkv.storage.keyring import Keyring
+from twistedkv.storage.wal.format import WALError
+
+RESTORE_ERRORS: Final = (
+    *(BackupError, SnapshotDamagedError, CertificateFileError, ConfigError, BootstrapError),
+    *(DataDirectoryError, BackendError, WALError, OSError),
+)
+"""The errors that :func:`restore` documents."""
+
+_VERIFY_ATTEMPTS: Final = 3  # members may delete old backups while they are read
+_VERIFY_OPTIONS: Final = {"allow-plaintext": "true", "value-cache-bytes": "8MiB"}
+
+ProgressDisplay = Callable[[str], AbstractContextManager[OnProgress]]
+"""Is entered for each phase of a restore, with the name of that phase."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class BackupSource:
+    """The backups or the single snapshot to restore, and the point in time."""
+
+    name: str  # a path or a URL, as it was given
+    location: Location | None = None  # None for a file or a stream
+    stream: IO[bytes] | None = None  # is read instead of the file ``name``
+    target: Target = field(default_factory=Target)
+    series: str = ""  # empty for the series that has the target
+    keyring: Keyring | None = None  # decrypts the backup, and encrypts the restored data
+    ca: Path | None = None  # a directory with the CA and its key
+    check_hash: bool = True  # of a single snapshot
+
+    @property
+    def archive(self) -> Archive | None:
+        """All backups in the directory or bucket; None for a single snapshot."""
+        return Archive(self.location.place, self.keyring) if self.location and self.location.is_whole_place else None
+
+
+@dataclass(frozen=True, slots=True)
+class RestoreRequest:
+    """A backup, and the member to create from it."""
+
+    source: BackupSource
+    options: Mapping[str, str]  # of the member, by flag
+    bump_revision: int = 0
+    has_none_started: bool = False  # of the other members of the new cluster
+
+
+@dataclass(frozen=True, slots=True)
+class RestoreResult:
+    """The member that a restore has created, its point in time, and its trust."""
+
+    config: Config
+    restored: Restored | None  # None for a single snapshot
+    trust: RestoredTrust
+    highest_revision: int  # of all series in the place
+    newest_s: float  # the last time that the restored series can bring back; 0 for a single snapshot
+
+
+@dataclass(frozen=True, slots=True)
+class VerifyResult:
+    """The result of a test restore, and the data that its member has loaded."""
+
+    restore: RestoreResult
+    revision: int
+    key_count: int
+
+
+def _no_display(phase: str) -> AbstractContextManager[OnProgress]:
+    return nullcontext(no_progress)
+
+
+def restore(request: RestoreRequest, progress: ProgressDisplay = _no_display) -> RestoreResult:
+    """Create a member of a new cluster from a backup. After an error nothing is left.
+
+    Raises:
+        AmbiguousError: several series or points in time could be meant. Nothing has been fetched yet.
+        BackupError, SnapshotDamagedError: the backup is incomplete or damaged, or cannot be read.
+        CertificateFileError: the CA cannot be used.
+        ConfigError, BootstrapError: the options are invalid.
+        DataDirectoryError, BackendError, WALError, OSError: there is data already, or it cannot be written.
+    """
+    return _restore(request, progress, writes_certificates=True)
+
+
+def verify(source: BackupSource, progress: ProgressDisplay = _no_display) -> VerifyResult:
+    """Restore a member in a temporary directory, load its data as at startup, and delete it.
+
+    A backup is restorable if this raises none of the errors of :func:`restore`.
+    """
+    if archive := source.archive:
+        for _ in range(_VERIFY_ATTEMPTS - 1):
+            before = set(archive.backups())
+            try:
+                return _verify_once(source, progress)
+            except BackupError:
+                if before == set(archive.backups()):
+                    raise
+    return _verify_once(source, progress)
+
+
+def _verify_once(source: BackupSource, progress: ProgressDisplay) -> VerifyResult:
+    with TemporaryDirectory(prefix="twistedkv-verify-") as directory:
+        request = RestoreRequest(source, _VERIFY_OPTIONS | {"data-dir": directory})
+        result = _restore(request, progress, writes_certificates=False)  # TMPDIR is no place for the CA's key
+        with locked_database(result.config, source.keyring) as backend:
+            store = load_state(backend, result.config).store
+            return VerifyResult(result, store.revision, len(store.index))
+
+
+def _restore(request: RestoreRequest, progress: ProgressDisplay, *, writes_certificates: bool) -> RestoreResult:
+    source, options = request.source, dict(request.options)
+    wal_dir = Path(options.pop("wal-dir")) if "wal-dir" in options else None
+    config = load_config(options, {})
+    token = config.initial_cluster_token
+    restored = origin = None
+    spans: list[Span] = []
+    snapshot: Fetched | Rebuilt
+    with ExitStack() as opened:
+        if archive := source.archive:
+            plan_cluster(config, wal_dir)  # for its errors, because fetching a snapshot can take long
+            with progress("Replaying") as report:
+                snapshot = opened.enter_context(rebuilt(archive, source.target, source.series, config, report))
+            restored = snapshot.restored
+            is_newest = source.target == Target()
+            origin = Origin(archive, restored.series, is_newest, may_have_own_series=not request.has_none_started)
+            # Members that were restored to different moments get different cluster IDs, and so refuse each other.
+            token += f"-{restored.series}-{restored.moment.last or restored.moment.time_ms}"
+            spans = spans_of(archive)
+        else:
+            snapshot = opened.enter_context(open_snapshot(source.name, source.location, source.stream, source.keyring))
+        report = opened.enter_context(progress("Restoring"))
+        if source.check_hash and restored is None:  # rebuilt() has verified its snapshot
+            verify_checksum(snapshot.path, report)
+        trust = trust_for(config, snapshot.path, snapshot.authority, origin=origin, ca=source.ca)
+        # Members whose registers differ would apply its changes differently, so they have to refuse each other.
+        config = load_config(options | {"initial-cluster-token": token + trust.digest}, {})
+        written = trust if writes_certificates else replace(trust, files={})
+        bump = request.bump_revision
+        restore_member(
+            config, snapshot.path, wal_dir, source.keyring, bump_revision=bump, progress=report, trust=written
+        )
+    ends_ms = [span.end.time_ms for span in spans if span.snapshots and restored and span.series == restored.series]
+    highest_revision = max((span.end.revision for span in spans), default=0)
+    return RestoreResult(config, restored, trust, highest_revision, max(ends_ms, default=0) / 1000)
