@@ -11,7 +11,6 @@ from dataclasses import asdict, dataclass
 from typing import Final
 
 from twistedkv.server.backup.place import BackupError, Place
-from twistedkv.server.backup.spans import Target
 
 _FOLDER: Final = "restores/"
 _PLAN: Final = "plan"  # no pod has this name, because theirs end in a number
@@ -25,11 +24,6 @@ class Plan:
     moment: list[str]  # the options of `tkv snapshot restore` that name it exactly
     time_ms: int  # of that moment
     has_authority: bool  # whether the backup has the CA
-
-    def series_and_target(self) -> tuple[str, Target]:
-        """The meaning of :attr:`moment`."""
-        _, series, option, number = self.moment
-        return series, Target(last=int(number)) if option == "--index" else Target(revision=int(number))
 
 
 class Ledger:

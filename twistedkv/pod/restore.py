@@ -16,8 +16,8 @@ from pathlib import Path
 from threading import Thread
 from typing import Final
 
+from twistedkv.app.data.stopped import DATA_ERRORS
 from twistedkv.app.restore import BackupSource, RestoreRequest, restore
-from twistedkv.app.restore.pointintime import RESTORE_ERRORS
 from twistedkv.app.restore.report import restore_lines, root_login_lines
 from twistedkv.cli.failures import file_error
 from twistedkv.config.options import Config
@@ -194,7 +194,7 @@ class Restore:
             "storage-password-command": config.storage_password_command,
             "encryption-key-file": config.encryption_key_file,
             "encryption-key-command": config.encryption_key_command,
-            "log-in-storage": config.log_in_storage,
+            "log-in-storage": str(config.log_in_storage),
             "allow-plaintext": True,
             "initial-cluster": str(config.initial_cluster),
             "initial-advertise-peer-urls": ",".join(map(str, config.initial_advertise_peer_urls)),
@@ -202,7 +202,8 @@ class Restore:
             "initial-cluster-token": f"{config.initial_cluster_token}-{request.id}",
         }
         options = {flag: str(value) for flag, value in settings.items() if value}
-        series, target = plan.series_and_target()
+        _, series, option, number = plan.moment
+        target = Target(last=int(number)) if option == "--index" else Target(revision=int(number))
         try:
             location, keyring = Location(place_at(request.place)), keyring_of(config)
             source = BackupSource(
@@ -210,7 +211,7 @@ class Restore:
             )
             wanted = RestoreRequest(source, options, request.bump_revision, has_none_started=True)  # see finish()
             result = restore(wanted)
-        except RESTORE_ERRORS as error:
+        except (OSError, *DATA_ERRORS) as error:
             text = file_error(error) if isinstance(error, OSError) else str(error)
             print(f"Error: {without_secrets(text)}", file=sys.stderr)
             if given_ca is not None:

@@ -12,11 +12,12 @@ from tests.simulation.checks.truth import Violation
 from tests.simulation.machines.bucket import SimulatedBucket
 from tests.simulation.machines.clock import EPOCH_S
 from tests.support.encryption import keyring
+from tests.support.replay import restore_moment
 from twistedkv.raft.messages import Entry
 from twistedkv.server.backup.archive import Archive
 from twistedkv.server.backup.names import Backup
 from twistedkv.server.backup.place import BackupError
-from twistedkv.server.backup.replay import Restored, restore_moment
+from twistedkv.server.backup.replay import Restored
 from twistedkv.server.backup.restoreplan import AmbiguousError
 from twistedkv.server.backup.spans import Target, spans_of
 from twistedkv.server.snapshot.load import load_state

@@ -77,8 +77,8 @@ def import_member(config: Config, source: Path, wal_dir: Path | None, progress: 
         path = Path(database.name)
         with open_etcd_file(path) as file:
             founding, cluster = read_member(member / "snap", wal_dir or member / "wal", file)
-            digest, keyring = hash_of(path), keyring_of(config)
-            create_member(config, config.wal_directory, digest, file, cluster, founding, 0, progress, keyring=keyring)
+            keyring = keyring_of(config)
+            create_member(config, config.wal_directory, hash_of(path), file, cluster, founding, 0, progress, keyring)
 
 
 def import_kine(config: Config, endpoint: str, wal_dir: Path | None, progress: OnProgress) -> int:
@@ -100,7 +100,7 @@ def import_kine(config: Config, endpoint: str, wal_dir: Path | None, progress: O
     with open_kine(url) as table:
         founding, cluster = begin_anew(founding, table, 0)
         digest, keyring = hashlib.sha256(table.identity), keyring_of(config)
-        create_member(config, wal_path, digest, table, cluster, founding, 0, progress, keyring=keyring, link=True)
+        create_member(config, wal_path, digest, table, cluster, founding, 0, progress, keyring, link=True)
     return table.revision
 
 
@@ -149,10 +149,10 @@ def create_member(
     founding: Founding,
     bump_revision: int,
     progress: OnProgress,
-    *,
     keyring: Keyring | None,
+    *,
     link: bool = False,
-    certificates: AbstractContextManager[None] | None = None,
+    pki: AbstractContextManager[None] | None = None,
 ) -> None:
     """Create the directories, the database and the WAL, or what an earlier attempt has left to do.
 
@@ -160,7 +160,7 @@ def create_member(
         wal_path: the directory of the WAL, unless the WAL belongs in the database.
         digest: identifies the content of ``file``.
         link: whether a link in the data directory leads to a WAL that is elsewhere.
-        certificates: installs the member's certificates, and removes them if writing the data fails.
+        pki: installs the member's certificates, and removes them if writing the data fails.
     """
     _check_no_other_wal(config, wal_path)
     digest.update(b"%x %d" % (founding.cluster_id, bump_revision))
@@ -183,7 +183,7 @@ def create_member(
         record_storage(config.data_dir, config.storage)
         if link and location is directory:
             _link_wal(config.data_dir / "wal", wal_path)
-        with certificates or nullcontext():
+        with pki or nullcontext():
             if existing is None:
                 if isinstance(backend, EncryptedBackend) and not meta:
                     backend.note_unused()

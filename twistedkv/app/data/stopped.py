@@ -6,12 +6,24 @@ import shutil
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
+from typing import Final
 
-from twistedkv.app.data.directory import DataDirectory
+from twistedkv.app.data.directory import DataDirectory, DataDirectoryError
+from twistedkv.app.pki.files.directory import CertificateFileError
+from twistedkv.config.sources import ConfigError
 from twistedkv.files.private import make_directory
+from twistedkv.server.backup.place import BackupError
+from twistedkv.server.bootstrap.founding import BootstrapError
+from twistedkv.server.etcdfiles.database import SnapshotDamagedError
 from twistedkv.storage.backend import BackendError, DatabaseInUseError
 from twistedkv.storage.wal.base import WALLocation
-from twistedkv.storage.wal.format import Recovered
+from twistedkv.storage.wal.format import Recovered, WALError
+
+# The errors that those commands report in one line, besides OSError.
+DATA_ERRORS: Final = (
+    *(BackendError, BackupError, BootstrapError, CertificateFileError, ConfigError),
+    *(DataDirectoryError, SnapshotDamagedError, WALError),
+)
 
 
 @contextmanager

@@ -44,31 +44,15 @@ def restore_member(
         wal_dir: the member's ``--wal-dir``. The data directory gets a link to the WAL, if its path is free, so that
             the member also finds the WAL without that option.
         bump_revision: see :meth:`~twistedkv.server.etcdfiles.database.EtcdFile.batches`.
-
-    Raises:
-        BootstrapError: the cluster does not include this member.
-        SnapshotDamagedError: the snapshot is damaged.
-        CertificateFileError: the database has another CA.
-        DataDirectoryError, BackendError: there is data already, or it cannot be written.
-        OSError, WALError: the snapshot cannot be read, or the WAL not written.
     """
     founding, wal_path = plan_cluster(config, wal_dir)
     digest = hash_of(snapshot)
     digest.update(trust.digest.encode())
     with open_etcd_file(snapshot) as file:
         founding, cluster = begin_anew(founding, file, bump_revision)
+        data, pki = WithRecords(file, trust.records), _installed(config, trust.files, keyring)
         create_member(
-            config,
-            wal_path,
-            digest,
-            WithRecords(file, trust.records),
-            cluster,
-            founding,
-            bump_revision,
-            progress,
-            keyring=keyring,
-            link=True,
-            certificates=_installed(config, trust.files, keyring),
+            config, wal_path, digest, data, cluster, founding, bump_revision, progress, keyring, link=True, pki=pki
         )
 
 

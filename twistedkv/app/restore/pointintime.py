@@ -9,34 +9,21 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import IO, Final
 
-from twistedkv.app.data.directory import DataDirectoryError
 from twistedkv.app.data.offline import locked_database, plan_cluster
-from twistedkv.app.pki.files.directory import CertificateFileError
 from twistedkv.app.restore.newmember import restore_member
 from twistedkv.app.restore.trustplan import RestoredTrust
 from twistedkv.app.restore.trustsources import Origin, trust_for
 from twistedkv.config.load import load_config
 from twistedkv.config.options import Config
-from twistedkv.config.sources import ConfigError
 from twistedkv.server.backup.archive import Archive, Fetched, no_progress
 from twistedkv.server.backup.location import Location
 from twistedkv.server.backup.manual import open_snapshot
 from twistedkv.server.backup.place import BackupError
 from twistedkv.server.backup.replay import Rebuilt, Restored, rebuilt
 from twistedkv.server.backup.spans import Span, Target, spans_of
-from twistedkv.server.bootstrap.founding import BootstrapError
-from twistedkv.server.etcdfiles.database import SnapshotDamagedError
 from twistedkv.server.etcdfiles.saved import OnProgress, verify_checksum
 from twistedkv.server.snapshot.load import load_state
-from twistedkv.storage.backend import BackendError
 from twistedkv.storage.keyring import Keyring
-from twistedkv.storage.wal.format import WALError
-
-RESTORE_ERRORS: Final = (
-    *(BackupError, SnapshotDamagedError, CertificateFileError, ConfigError, BootstrapError),
-    *(DataDirectoryError, BackendError, WALError, OSError),
-)
-"""The errors that :func:`restore` documents."""
 
 _VERIFY_ATTEMPTS: Final = 3  # members may delete old backups while they are read
 _VERIFY_OPTIONS: Final = {"allow-plaintext": "true", "value-cache-bytes": "8MiB"}

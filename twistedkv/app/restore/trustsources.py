@@ -12,7 +12,7 @@ from twistedkv.app.restore.trustplan import RestoredTrust, Sources, plan_trust
 from twistedkv.config.options import Config
 from twistedkv.server.backup.archive import Archive, no_progress
 from twistedkv.server.backup.location import Location
-from twistedkv.server.backup.manual import snapshot_at
+from twistedkv.server.backup.manual import open_snapshot
 from twistedkv.server.backup.place import BackupError
 from twistedkv.server.backup.replay import rebuilt
 from twistedkv.server.backup.spans import Target
@@ -77,7 +77,8 @@ def _add_newest_moment(sources: Sources, origin: Origin, config: Config) -> None
         sources.warnings.append(f"the latest revocations and a new CA may be missing, because {error}")
         names = [backup.name for backup in archive.backups() if backup.series == origin.series]
         if names:
-            with suppress(BackupError), snapshot_at(Location(archive.place, names[-1]), archive.keyring) as fetched:
+            location = Location(archive.place, names[-1])
+            with suppress(BackupError), open_snapshot(location.name, location, None, archive.keyring) as fetched:
                 sources.later.append(_in_snapshot(fetched.path, fetched.authority))
 
 

@@ -514,20 +514,11 @@ def _stream(name: str) -> IO[bytes] | None:
 @contextmanager
 def file_errors(status: Status = Status.ERROR) -> Iterator[None]:
     """Turn errors of files and databases into a CommandError."""
-    from twistedkv.app.data.directory import DataDirectoryError
-    from twistedkv.app.pki.files.directory import CertificateFileError
-    from twistedkv.config.sources import ConfigError
-    from twistedkv.server.backup.place import BackupError
-    from twistedkv.server.bootstrap.founding import BootstrapError
-    from twistedkv.server.etcdfiles.database import SnapshotDamagedError
-    from twistedkv.storage.backend import BackendError
-    from twistedkv.storage.wal.format import WALError
+    from twistedkv.app.data.stopped import DATA_ERRORS
 
     try:
         yield
     except OSError as error:
         raise CommandError(file_error(error), status) from error
-    except (BackupError, CertificateFileError) as error:
-        raise CommandError(str(error), status) from error
-    except (BackendError, BootstrapError, ConfigError, DataDirectoryError, SnapshotDamagedError, WALError) as error:
+    except DATA_ERRORS as error:
         raise CommandError(str(error), status) from error

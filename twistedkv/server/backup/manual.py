@@ -71,20 +71,13 @@ def save_to_place(archive: Archive, downloaded: Downloaded, name: str) -> Backup
 
 
 @contextmanager
-def snapshot_at(location: Location, keyring: Keyring | None) -> Iterator[Fetched]:
-    """The plain content of a single snapshot in a place."""
-    archive = Archive(location.place, keyring)
-    with archive.fetched(location.name, no_progress) as fetched, _database_errors(fetched.path):
-        yield fetched
-
-
-@contextmanager
 def open_snapshot(
     name: str, location: Location | None, stream: IO[bytes] | None, keyring: Keyring | None
 ) -> Iterator[Fetched]:
     """The plain content of the snapshot at ``location``, or else in ``stream``, or else in the file ``name``."""
     if location is not None:
-        with snapshot_at(location, keyring) as fetched:
+        archive = Archive(location.place, keyring)
+        with archive.fetched(location.name, no_progress) as fetched, _database_errors(fetched.path):
             yield fetched
         return
     authority: dict[str, str] = {}

@@ -19,7 +19,7 @@ from sqlalchemy import URL
 from twistedkv.config.options import Config
 from twistedkv.errors import MustStopError
 from twistedkv.raft.messages import SnapshotMeta
-from twistedkv.server.backup.archive import Archive, no_progress, path_of
+from twistedkv.server.backup.archive import Archive, path_of
 from twistedkv.server.backup.changes import Change, read_piece
 from twistedkv.server.backup.names import Piece, folder_of
 from twistedkv.server.backup.place import PART_BYTES, BackupError
@@ -66,18 +66,6 @@ class Rebuilt(NamedTuple):
     restored: Restored
 
 
-def restore_moment(archive: Archive, target: Target, backend: Backend, config: Config, series: str = "") -> Restored:
-    """Replace the content of an open database with the state at the target.
-
-    The state keeps the members and the applied index of the original cluster, so it can be compared with that cluster.
-    To start a new cluster from it, restore the snapshot of :func:`rebuilt` instead, which also describes the arguments
-    and the errors.
-    """
-    with rebuilt(archive, target, series, config, no_progress) as found, open_etcd_file(found.path) as file:
-        backend.replace(file.batches(_cluster_of(file), {}))
-        return found.restored
-
-
 @contextmanager
 def rebuilt(archive: Archive, target: Target, series: str, config: Config, progress: OnProgress) -> Iterator[Rebuilt]:
     """A temporary snapshot of the target. Each temporary copy of the data is deleted as early as possible.
@@ -105,7 +93,7 @@ def rebuilt(archive: Archive, target: Target, series: str, config: Config, progr
         backend = database.enter_context(closing(_database_in(directory, archive.keyring)))
         backend.open()
         marks = {META_SERIES: plan.series.encode()}  # so that the restored cluster knows which series it follows
-        backend.replace(observed(file.batches(_cluster_of(file), marks), size_bytes, progress))
+        backend.replace(observed(file.batches(cluster_of(file), marks), size_bytes, progress))
         snapshot.close()
 
         def show_share(done: int, total: int) -> None:
@@ -230,7 +218,7 @@ class _ReplayedClock:
         return self.time_ms / 1000
 
 
-def _cluster_of(file: EtcdFile) -> ClusterPart:
+def cluster_of(file: EtcdFile) -> ClusterPart:
     """The members, the version and the v2 store of the cluster that wrote a snapshot."""
     members = Membership.from_records(dict(file.items("members")), dict(file.items("members_removed")))
     directory = file.v2_store()

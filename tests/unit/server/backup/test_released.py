@@ -13,12 +13,12 @@ from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.support.replay import restore_moment
 from tests.unit.server.backup.support import MemoryPlace
 from twistedkv.config.load import load_config
 from twistedkv.server.backup.archive import Archive
 from twistedkv.server.backup.changes import Applied, read_piece, write_piece
 from twistedkv.server.backup.names import Taken, folder_of
-from twistedkv.server.backup.replay import restore_moment
 from twistedkv.server.backup.spans import Target
 from twistedkv.storage.backend import MAX_MAIN, last_of
 from twistedkv.storage.memory import MemoryBackend

@@ -11,6 +11,7 @@ from pathlib import Path
 
 from twisted.logger import LogLevel, capturedLogs
 
+from tests.support.replay import restore_moment
 from tests.support.storage.databases import sqlite_at
 from tests.support.wires import WiredCase, founder
 from tests.unit.server.backup.shippingcase import OPTIONS, ShippingCase, state_in
@@ -22,7 +23,6 @@ from twistedkv.server.backup import backlog, shipping
 from twistedkv.server.backup.archive import Archive
 from twistedkv.server.backup.names import Piece, Taken, folder_of
 from twistedkv.server.backup.place import BackupError
-from twistedkv.server.backup.replay import restore_moment
 from twistedkv.server.backup.restoreplan import choose
 from twistedkv.server.backup.spans import Target, spans_of
 from twistedkv.server.ids import META_CLUSTER

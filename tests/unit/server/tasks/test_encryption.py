@@ -9,12 +9,12 @@ from typing import Any
 from twisted.logger import LogLevel, capturedLogs, formatEvent
 
 from tests.support.encryption import MARKER, NEW, OLD, beginning, files_with, keyring, write_keys
+from tests.support.replay import restore_moment
 from tests.support.station import Station
 from tests.support.storage.databases import sqlite_at
 from tests.support.wires import WiredCase, added, founder
 from tests.unit.server.backup.support import MemoryPlace, tasks_of
 from twistedkv.server.backup.archive import Archive
-from twistedkv.server.backup.replay import restore_moment
 from twistedkv.server.backup.spans import Target
 from twistedkv.server.tasks.encryption import FILE_S, RETRY_S
 from twistedkv.storage.backend import MAX_MAIN, BackendError, last_of
