@@ -33,7 +33,7 @@ from tests.support.logs import logged_warnings
 from tests.support.servers.processes import HANG_S
 from twistedkv.client.asyncioreactor import LoopReactor
 from twistedkv.client.discovery.checks import Check, Health, runners
-from twistedkv.client.discovery.checks.http import MAX_REDIRECTS
+from twistedkv.client.discovery.checks.httpprobe import MAX_REDIRECTS
 from twistedkv.client.discovery.statuses import CheckResult
 from twistedkv.pb.health_pb2 import HealthCheckRequest, HealthCheckResponse
 
@@ -354,7 +354,7 @@ class CommandTests(ProbeCase):
     def check_end_of_the_process(self, *setup: str) -> None:
         os.mkfifo(pipe := self.directory / "pipe")
         script = (
-            "import sys, threading; from twistedkv.client.discovery.checks import Check, command;"
+            "import sys, threading; from twistedkv.client.discovery.checks import Check, commandprobe as command;"
             f"command._KILL_S = {HANG_S}; {''.join(setup)}"
             f"threading.Thread(target=Check('sleep 600 >{pipe}', timeout_s=600).run, daemon=True).start();"
             "sys.stdin.read()"

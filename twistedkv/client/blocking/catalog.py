@@ -8,11 +8,11 @@ from typing import Self, TypeVar
 
 from twisted.internet.defer import succeed
 
-from twistedkv.client.blocking.thread import LoopThread
 from twistedkv.client.client import Client
 from twistedkv.client.discovery.catalog import Catalog
 from twistedkv.client.discovery.instances import Instance
 from twistedkv.client.discovery.statuses import Status
+from twistedkv.client.loopthread import LoopThread
 from twistedkv.errors import KVError
 
 T = TypeVar("T")

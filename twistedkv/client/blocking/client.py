@@ -13,7 +13,6 @@ from twisted.internet.defer import Deferred
 
 from twistedkv.client.awaitable import Iteration, returns_deferred
 from twistedkv.client.blocking.catalog import BlockingCatalog
-from twistedkv.client.blocking.thread import LoopThread
 from twistedkv.client.blocking.wrappers import (
     BlockingChanges,
     BlockingDecodedMirror,
@@ -31,6 +30,7 @@ from twistedkv.client.kv.changes import Change
 from twistedkv.client.kv.expiring import checked_ttl
 from twistedkv.client.kv.txn import GrantedLease, Outcome
 from twistedkv.client.kv.values import on_json, replace_value, to_json
+from twistedkv.client.loopthread import LoopThread
 from twistedkv.client.opening import channel_opener, describe
 from twistedkv.client.transport.channel import TIMEOUT_S
 from twistedkv.client.transport.endpoints import FileName, file_names

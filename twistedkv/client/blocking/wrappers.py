@@ -16,7 +16,6 @@ from inspect import iscoroutine
 from threading import local
 from typing import Any, Final, Generic, Self, TypeVar
 
-from twistedkv.client.blocking.thread import LoopThread
 from twistedkv.client.client import Client
 from twistedkv.client.concurrency.decoded import Decoding
 from twistedkv.client.concurrency.election import Election, NotElectedError
@@ -26,6 +25,7 @@ from twistedkv.client.concurrency.lock import Lock
 from twistedkv.client.concurrency.mirror import Mirror, log_failed_callback
 from twistedkv.client.discovery.registration import Registration
 from twistedkv.client.kv.changes import Change, Changes
+from twistedkv.client.loopthread import LoopThread
 from twistedkv.client.transport.retry import is_outage
 from twistedkv.errors import KVError
 from twistedkv.pb.kv_pb2 import KeyValue

@@ -4,8 +4,8 @@ URLs and commands are checked by *probes*, which never block (``steps.py``), so 
 What a verdict means for a registration is decided elsewhere.
 """
 
-from twistedkv.client.discovery.checks.check import Check
-from twistedkv.client.discovery.checks.health import Health
+from twistedkv.client.discovery.checks.healthcheck import Check
+from twistedkv.client.discovery.checks.monitor import Health
 from twistedkv.client.discovery.checks.threads import in_thread
 
 __all__ = ["Check", "Health", "in_thread"]

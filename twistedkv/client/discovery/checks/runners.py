@@ -13,14 +13,14 @@ from weakref import WeakValueDictionary
 from twisted.internet.defer import Deferred, DeferredSemaphore
 
 from twistedkv.client.awaitable import call_async
-from twistedkv.client.discovery.checks.check import Check, new_probe
-from twistedkv.client.discovery.checks.command import CommandProbe
+from twistedkv.client.discovery.checks.commandprobe import CommandProbe
+from twistedkv.client.discovery.checks.healthcheck import Check, new_probe
 from twistedkv.client.discovery.checks.names import HostName
-from twistedkv.client.discovery.checks.network import NetworkProbe
 from twistedkv.client.discovery.checks.outcomes import CannotCheckError, Excerpt, FailedError, NoAnswerError
 from twistedkv.client.discovery.checks.steps import run_on_reactor
+from twistedkv.client.discovery.checks.tcpprobe import TcpProbe
 from twistedkv.client.discovery.checks.threads import in_thread
-from twistedkv.client.discovery.checks.timing import Batches, Gate, within
+from twistedkv.client.discovery.checks.timing import Batches, ConcurrencyLimiter, within
 from twistedkv.scheduling.reactor import Reactor
 
 MAX_COMMANDS: Final = 8  # at a time, and as many again of those that are slow; see _NEW_COMMAND_S
@@ -53,7 +53,7 @@ class Shared:
     def __init__(self, reactor: Reactor) -> None:
         self.reactor = reactor
         self.batches = Batches(reactor)
-        self.connections = Gate(reactor, MAX_NEW_CONNECTIONS, _NEW_S)
+        self.connections = ConcurrencyLimiter(reactor, MAX_NEW_CONNECTIONS, _NEW_S)
         self._lookups = DeferredSemaphore(MAX_LOOKUPS)
         self._names: WeakValueDictionary[str, HostName] = WeakValueDictionary()
         self._lanes: WeakValueDictionary[object, _Lanes] = WeakValueDictionary()
@@ -69,7 +69,7 @@ class Shared:
         if isinstance(probe, CommandProbe):
             lanes = self._lanes.setdefault("commands", _Lanes(self.reactor, MAX_COMMANDS, _NEW_COMMAND_S))
             return _CommandRunner(self.reactor, probe, check.timeout_s, lanes)
-        if isinstance(probe, NetworkProbe):
+        if isinstance(probe, TcpProbe):
             kind, host = probe.target.kind, probe.target.host
             hold_s = _NEW_TCP_S if kind == "tcp" else _NEW_S
             lanes = _Lanes(self.reactor, MAX_NEW_PER_SERVER, hold_s)
@@ -86,15 +86,15 @@ class _Lanes:
     """Checks that were slow the last time wait at a gate of their own, so that they do not delay the others."""
 
     def __init__(self, reactor: Reactor, places: int, hold_s: float) -> None:
-        self._quick = Gate(reactor, places, hold_s)
-        self._slow = Gate(reactor, places, hold_s)
+        self._quick = ConcurrencyLimiter(reactor, places, hold_s)
+        self._slow = ConcurrencyLimiter(reactor, places, hold_s)
 
-    def gate(self, last_s: float, timeout_s: float) -> Gate:
+    def gate(self, last_s: float, timeout_s: float) -> ConcurrencyLimiter:
         return self._slow if last_s >= min(_SLOW_S, timeout_s / 2) else self._quick
 
 
 class _NetworkRunner:
-    def __init__(self, shared: Shared, probe: NetworkProbe, timeout_s: float, lanes: _Lanes, name: HostName) -> None:
+    def __init__(self, shared: Shared, probe: TcpProbe, timeout_s: float, lanes: _Lanes, name: HostName) -> None:
         self._reactor = shared.reactor
         self._connections = shared.connections
         self._probe = probe

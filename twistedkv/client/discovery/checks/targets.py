@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from typing import Final
 from urllib.parse import unquote, unquote_plus, urlsplit
 
-from twistedkv.client.discovery.checks.trust import Trust
+from twistedkv.client.discovery.checks.tlscontexts import Trust
 
 
 @dataclass(frozen=True, slots=True)

@@ -110,7 +110,7 @@ class Batches:
                 sleeper.callback(None)
 
 
-class Gate:
+class ConcurrencyLimiter:
     """Lets a number of checks run at a time, in the order of their arrival.
 
     Args:

@@ -12,7 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
-from twistedkv.client.discovery.checks.http import Response
+from twistedkv.client.discovery.checks.httpprobe import Response
 from twistedkv.client.discovery.checks.outcomes import MAX_OUTPUT_BYTES, Excerpt, FailedError
 from twistedkv.client.discovery.checks.targets import parse_target
 

@@ -6,7 +6,7 @@ from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from twistedkv.client.discovery.checks.timing import Batches, Deadline, Gate
+from twistedkv.client.discovery.checks.timing import Batches, ConcurrencyLimiter, Deadline
 
 
 class DeadlineTests(SynchronousTestCase):
@@ -54,10 +54,10 @@ class BatchesTests(SynchronousTestCase):
         self.successResultOf(third)
 
 
-class GateTests(SynchronousTestCase):
+class ConcurrencyLimiterTests(SynchronousTestCase):
     def setUp(self) -> None:
         self.clock = Clock()
-        self.gate = Gate(self.clock, 2, hold_s=1)
+        self.gate = ConcurrencyLimiter(self.clock, 2, hold_s=1)
 
     def enter(self, count: int) -> list[Deferred[None]]:
         return [Deferred.fromCoroutine(self.gate.enter(number)) for number in range(count)]

@@ -11,7 +11,7 @@ from typing import Final
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.logger import Logger
 
-from twistedkv.client.discovery.checks.check import Check
+from twistedkv.client.discovery.checks.healthcheck import Check
 from twistedkv.client.discovery.checks.outcomes import CannotCheckError
 from twistedkv.client.discovery.checks.runners import Shared
 from twistedkv.client.discovery.statuses import CheckResult

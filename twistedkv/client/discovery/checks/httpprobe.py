@@ -18,11 +18,11 @@ from typing import Final
 from urllib.parse import quote, urljoin, urlsplit
 
 from twistedkv.client.discovery.checks.names import Address
-from twistedkv.client.discovery.checks.network import MAX_ANSWER_BYTES, NetworkProbe, receive, send
 from twistedkv.client.discovery.checks.outcomes import CannotCheckError, FailedError, NoAnswerError
 from twistedkv.client.discovery.checks.steps import Steps
 from twistedkv.client.discovery.checks.targets import Target
-from twistedkv.client.discovery.checks.trust import Trust
+from twistedkv.client.discovery.checks.tcpprobe import MAX_ANSWER_BYTES, TcpProbe, receive, send
+from twistedkv.client.discovery.checks.tlscontexts import Trust
 from twistedkv.client.transport.endpoints import LOOPBACK_HOSTS
 from twistedkv.protocols.http1.bodies import BODILESS, Body, ChunkedBody, InvalidDataError, SizedBody
 
@@ -117,7 +117,7 @@ class Response:
             self._decoder = SizedBody(int(length[1]) if length else MAX_ANSWER_BYTES)
 
 
-class HttpProbe(NetworkProbe):
+class HttpProbe(TcpProbe):
     """Passes if a GET is answered with 2xx or 3xx, even if the body is then slow, endless or incomplete.
 
     A redirect on the same host is followed, and then the last response decides.

@@ -24,7 +24,7 @@ _NOT_TLS: Final = ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE")  # by the ver
 _NO_SUCH_NETWORK: Final = (errno.EAFNOSUPPORT, errno.EADDRNOTAVAIL, errno.ENETUNREACH)
 
 
-class NetworkProbe:
+class TcpProbe:
     """Passes if one of the host's addresses takes a connection. A subclass also asks a question."""
 
     def __init__(self, target: Target) -> None:

@@ -9,10 +9,10 @@ from urllib.parse import unquote
 
 from google.protobuf.message import DecodeError
 
-from twistedkv.client.discovery.checks.network import MAX_ANSWER_BYTES, NetworkProbe, receive, send
 from twistedkv.client.discovery.checks.outcomes import FailedError
 from twistedkv.client.discovery.checks.steps import Steps
 from twistedkv.client.discovery.checks.targets import Target
+from twistedkv.client.discovery.checks.tcpprobe import MAX_ANSWER_BYTES, TcpProbe, receive, send
 from twistedkv.errors import Code
 from twistedkv.pb.health_pb2 import HealthCheckRequest, HealthCheckResponse
 from twistedkv.protocols.grpc.client import GrpcClientConnection
@@ -32,7 +32,7 @@ class _Reply:
     message: bytes
 
 
-class GrpcProbe(NetworkProbe):
+class GrpcProbe(TcpProbe):
     """Passes if the service in the URL's path is SERVING. Without a path, it asks about the whole server."""
 
     def __init__(self, target: Target) -> None:

@@ -8,16 +8,16 @@ from dataclasses import KW_ONLY, dataclass, field
 from datetime import timedelta
 from typing import Final
 
-from twistedkv.client.discovery.checks.command import CommandProbe
-from twistedkv.client.discovery.checks.grpc import GrpcProbe
-from twistedkv.client.discovery.checks.http import HttpProbe
+from twistedkv.client.discovery.checks.commandprobe import CommandProbe
+from twistedkv.client.discovery.checks.grpcprobe import GrpcProbe
+from twistedkv.client.discovery.checks.httpprobe import HttpProbe
 from twistedkv.client.discovery.checks.names import look_up
-from twistedkv.client.discovery.checks.network import NetworkProbe
 from twistedkv.client.discovery.checks.steps import run_blocking
 from twistedkv.client.discovery.checks.targets import Target, is_url, parse_target
+from twistedkv.client.discovery.checks.tcpprobe import TcpProbe
 from twistedkv.scheduling.durations import in_seconds
 
-_PROBES: Final = {"tcp": NetworkProbe, "http": HttpProbe, "grpc": GrpcProbe}
+_PROBES: Final = {"tcp": TcpProbe, "http": HttpProbe, "grpc": GrpcProbe}
 
 
 @dataclass(frozen=True, init=False)
@@ -98,7 +98,7 @@ class Check:
     def run(self) -> object:
         """Check once, and return False or raise an error if that fails. Blocks."""
         probe = new_probe(self)
-        if isinstance(probe, NetworkProbe):
+        if isinstance(probe, TcpProbe):
             run_blocking(probe.steps(look_up(probe.target.host)), self.timeout_s)
         elif isinstance(probe, CommandProbe):
             try:
@@ -110,7 +110,7 @@ class Check:
         return True
 
 
-def new_probe(check: Check) -> NetworkProbe | CommandProbe | Callable[[], object]:
+def new_probe(check: Check) -> TcpProbe | CommandProbe | Callable[[], object]:
     """A new probe for a check, or its function."""
     if check._url is not None:
         return _PROBES[check._url.kind](check._url)
