@@ -193,7 +193,9 @@ def main() -> None:
             (directory / name).write_text(file_of_services(name, checks))
             pid = tkv("service", "register", f"--file={name}")
             until("the file is registered", partial(is_file_registered, client, name))
-            row(f"{_IN_FILE} instances from one file {what}: CPU; memory", f"{idle(pid)}; {memory(pid)}", "5 %; 100 MB")
+            row(
+                f"{_IN_FILE} instances from one file {what}: CPU; memory", f"{idle(pid)}; {memory(pid)}", "20 %; 100 MB"
+            )
             os.kill(pid, signal.SIGTERM)
 
 

@@ -17,6 +17,7 @@ from tests.support.servers.case import ServerCase
 from tests.support.servers.processes import HANG_S
 from tests.system.client.programs import ProgramCase
 from twistedkv.client import Check, Client, Instance
+from twistedkv.client.loopthread import LoopThread
 
 
 class _Quiet(SimpleHTTPRequestHandler):
@@ -64,6 +65,7 @@ class KindTests(ServerCase):
 
     def test_tcp_to_itself(self) -> None:
         """A closed port fails even if the system happens to choose it as the source, which connects it to itself."""
+        LoopThread.current()  # its event loop needs sockets of its own
         with socket.socket() as port:
             port.bind(("127.0.0.1", 0))
             self.patch(socket, "socket", lambda *_: port)

@@ -138,6 +138,22 @@ class HttpTests(ProbeCase):
         await self.until(lambda: health.result == CheckResult("http", True, "HTTP/1.1 200 OK: o"))
 
     @deferred
+    async def test_answer_before_the_request(self) -> None:
+        """A server may answer and close the connection without reading, as one made with netcat does."""
+        listener, results = self.keep(socket.create_server(("127.0.0.1", 0))), list[CheckResult]()
+        listener.settimeout(HANG_S)
+
+        def answer() -> None:
+            with listener.accept()[0] as connection:
+                connection.sendall(OK)
+
+        url = f"http://127.0.0.1:{listener.getsockname()[1]}"
+        self.follow(Check(url, interval_s=3600, timeout_s=HANG_S), results.append)
+        self.reactor.callLater(0, answer)  # after the check has begun to connect, and before it sends
+        await self.until(lambda: results)
+        self.assertEqual(results[0].output, "HTTP/1.1 200 OK: ok")
+
+    @deferred
     async def test_failures(self) -> None:
         """Each says what has happened."""
         await self.fails("closed", f"http://{self.answering(b'')}")
@@ -278,9 +294,11 @@ class CrowdTests(ProbeCase):
     @deferred
     async def test_busy_process(self) -> None:
         """An answer counts although this process was too busy to read it in time."""
-        answered, results = threading.Event(), list[CheckResult]()
-        address = self.serve(lambda connection: (connection.sendall(OK), answered.set()))
+        busy, answered, results = threading.Event(), threading.Event(), list[CheckResult]()
+        address = self.serve(lambda connection: (busy.wait(HANG_S), connection.sendall(OK), answered.set()))
         self.follow(Check(f"http://{address}", interval_s=3600, timeout_s=0.1), results.append)
+        await self.until(lambda: self.requests)
+        busy.set()
         answered.wait(HANG_S)
         time.sleep(0.2)  # noqa: TID251 - this is the busy process
         await self.until(lambda: results)
@@ -347,8 +365,8 @@ class CommandTests(ProbeCase):
     def test_end_during_the_start(self) -> None:
         """The same holds if the command already runs, but the thread that has started it is still waiting for a CPU."""
         self.check_end_of_the_process(
-            "start = command.start_thread;",
-            "command.start_thread = lambda function: (start(function), threading.Event().wait());",
+            "start = command.in_thread;",
+            "command.in_thread = lambda *arguments: (start(*arguments), threading.Event().wait());",
         )
 
     def check_end_of_the_process(self, *setup: str) -> None:

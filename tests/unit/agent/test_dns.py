@@ -21,6 +21,7 @@ from twistedkv.agent.dns import hosts, zone
 from twistedkv.agent.dns.responder import Responder, TCPResponder
 from twistedkv.agent.dns.wire import Address
 from twistedkv.client.discovery.catalog import Catalog
+from twistedkv.client.discovery.hostcache import FRESH_S
 from twistedkv.client.discovery.instances import Instance
 
 WEB = "web.service.internal"
@@ -381,13 +382,13 @@ class HostNameTests(DNSCase):
         """Old addresses are looked up again. They outlast a failure of the resolver, but not the end of their name."""
         self.assertIn("10.1.0.1", self.addresses(DB))
         self.known["a.example"] = ["10.1.0.9"]
-        self.cluster.advance(hosts.FRESH_S + 1)
+        self.cluster.advance(FRESH_S + 1)
         self.assertEqual(self.addresses(DB), ["10.1.0.9", "a.example"])
         self.hung["a.example"] = fail(socket.gaierror(socket.EAI_AGAIN, "no server"))
-        self.cluster.advance(hosts.FRESH_S + 1)
+        self.cluster.advance(FRESH_S + 1)
         self.assertEqual(self.addresses(DB), ["10.1.0.9", "a.example"])
         self.known, self.hung = {}, {}
-        self.cluster.advance(hosts.FRESH_S + 1)
+        self.cluster.advance(FRESH_S + 1)
         self.assertEqual((self.addresses(DB), self.said.getvalue().count("a.example")), (["a.example"], 1))
 
     def test_waiting(self) -> None:
@@ -409,7 +410,7 @@ class HostNameTests(DNSCase):
         responses = self.send(query("many.service.internal"))
         self.cluster.advance(hosts.MAX_WAIT_S + 0.1)
         self.assertEqual([shown(each) for each in parsed(*responses).answers], ["10.0.0.1"])
-        self.cluster.advance(hosts.FRESH_S + 1)
+        self.cluster.advance(FRESH_S + 1)
         self.assertEqual(self.addresses("many.service.internal"), ["10.0.0.1"])
         self.assertEqual(len(self.looked_up), hosts.MAX_LOOK_UPS)
 

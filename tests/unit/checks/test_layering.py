@@ -17,7 +17,7 @@ ORDER = {
     "plugins state protocols client keyspace server quotas admin api console app cli embed testing",
     "twistedkv.storage": "optional backend checksums keyring columns interfaces urls paging previous mvcc wal sql "
     "mysql postgresql",
-    "twistedkv.client": "methods awaitable transport config kv concurrency discovery",
+    "twistedkv.client": "methods awaitable transport asyncioreactor loopthread config kv concurrency discovery",
     "twistedkv.server": "ids waiters metrics auth integrity versions watch persistence bootstrap "
     "etcdfiles snapshot core parts backup peersite member builder membership lease diagnosis tasks",
     "twistedkv.app.pki": "files cluster",

@@ -1,11 +1,15 @@
-"""Health checks: :class:`Check` says what to check, and :class:`Health` does so again and again.
+"""Health checks of registered instances: :class:`Check` describes one, and :class:`Health` runs it periodically.
 
-URLs and commands are checked by *probes*, which never block (``steps.py``), so one process can run hundreds of them.
-What a verdict means for a registration is decided elsewhere.
+``healthcheck`` has the public description, whose URL ``targets`` parses, and ``monitor`` turns the results into a
+verdict. A *probe* performs a check once, without blocking: ``tcpprobe``, ``httpprobe``, ``grpcprobe`` and
+``commandprobe``. ``runners`` applies the limits that the checks of a process share, with the timers of ``timing``.
+``outcomes`` has the errors and removes secrets from outputs, and ``tlscontexts`` loads the trusted certificates.
+
+The package ``registration`` decides what a verdict means for an instance.
 """
 
 from twistedkv.client.discovery.checks.healthcheck import Check
 from twistedkv.client.discovery.checks.monitor import Health
-from twistedkv.client.discovery.checks.threads import in_thread
+from twistedkv.client.discovery.threads import in_thread
 
 __all__ = ["Check", "Health", "in_thread"]

@@ -1,24 +1,27 @@
-"""The probe for a shell command."""
+"""The health check that runs a shell command.
+
+A thread waits for the command, because ``spawnProcess`` cannot give it a session without a terminal, and needs the
+signal handlers that a client must not install.
+"""
 
 from __future__ import annotations
 
 import atexit
 import os
-import subprocess
-from contextlib import suppress
-from threading import Event, Lock
-from typing import Final
+from threading import Event
+from typing import Any, Final
+
+from twisted.internet.abstract import FileDescriptor
+from twisted.internet.fdesc import readFromFD
 
 from twistedkv.client.discovery.checks.outcomes import Excerpt, FailedError, NoAnswerError
-from twistedkv.client.discovery.checks.steps import Steps, Wait
-from twistedkv.client.discovery.checks.threads import start_thread
-from twistedkv.client.discovery.checks.timing import LONGEST_S
+from twistedkv.client.discovery.checks.timing import LONGEST_S, within
+from twistedkv.client.discovery.threads import in_thread
 from twistedkv.scheduling.commands import run_command
+from twistedkv.scheduling.reactor import Reactor
 
 _NOT_FOUND_STATUS: Final = 127  # of a shell
-_READ_BYTES: Final = 64 * 1024
 _KILL_S: Final = 1.0  # how long to wait for a command that is being killed
-_END: Final = b"\0"
 
 
 class CommandProbe:
@@ -34,24 +37,19 @@ class CommandProbe:
         """It stays true after the time limit if the command cannot be killed, for example on a dead NFS server."""
         return self._last in _RUNNING
 
-    def steps(self) -> Steps[str]:
-        """Check once."""
-        execution = self._last = _Execution(self._command)
-        output = b""
+    async def run(self, reactor: Reactor, timeout_s: float) -> str:
+        """Check once, and return the output. Raises OSError if the check fails."""
+        execution = self._last = _Execution(reactor, self._command, self._excerpt.needed_bytes)
         try:
-            while execution.result is None:
-                yield Wait(execution.reader)
-                output += execution.read()[: self._excerpt.needed_bytes - len(output)]
-            output += execution.read()
+            status = await within(reactor, timeout_s, execution.status)
+            execution.doRead()
         except NoAnswerError as error:
-            error.args = (self._excerpt.of(str(error), output),)
+            error.args = (self._excerpt.of(str(error), execution.output),)
             raise
         finally:
             execution.stop()
-        if isinstance(execution.result, Exception):
-            raise execution.result
-        text = self._excerpt.of(_summary(execution.result), output)
-        if execution.result:
+        text = self._excerpt.of(_summary(status), execution.output)
+        if status:
             raise FailedError(text)
         return text
 
@@ -67,65 +65,59 @@ def _summary(status: int) -> str:
     return f"killed by signal {-status}" if status < 0 else f"exit status {status}"
 
 
-class _Execution:
-    """A command that a thread waits for, and the pipe with its output and its errors.
+class _Execution(FileDescriptor):
+    """A command that a thread waits for, and the pipe from which the reactor reads its output and its errors.
 
     Attributes:
-        result: the exit status, or why it could not be started. The pipe becomes readable after it is set.
+        status: fires with the exit status. The pipe stays open after that if a child is left in the background.
         ended: set when the command has ended and the thread has closed its end of the pipe.
     """
 
-    def __init__(self, command: str) -> None:
-        self.result: int | Exception | None = None
+    def __init__(self, reactor: Reactor, command: str, max_output_bytes: int) -> None:
+        super().__init__(reactor)
+        self.output = b""
+        self.interrupted = Event()
         self.ended = Event()
         self._command = command
-        self._interrupted = Event()
-        self._lock = Lock()  # writing to a closed pipe would end a program that does not ignore SIGPIPE
-        self.reader, self._writer = os.pipe()
-        os.set_blocking(self.reader, False)
+        self._max_output_bytes = max_output_bytes
+        self._reader, self._writer = os.pipe()
+        os.set_blocking(self._reader, False)
         _RUNNING.add(self)
         try:
-            start_thread(self._run)
+            self.status = in_thread(reactor, self._run)
         except OSError:
             _RUNNING.discard(self)
-            os.close(self.reader)
+            os.close(self._reader)
             os.close(self._writer)
             raise
+        self.startReading()
 
-    def read(self) -> bytes:
-        try:
-            return os.read(self.reader, _READ_BYTES).replace(_END, b"")
-        except BlockingIOError:
-            return b""
+    def fileno(self) -> int:
+        return self._reader
 
-    def interrupt(self) -> None:
-        with self._lock:
-            self._interrupted.set()
+    def doRead(self) -> Any:
+        return readFromFD(self._reader, self._take_output)
 
     def stop(self) -> None:
-        self.interrupt()
-        os.close(self.reader)
+        self.interrupted.set()
+        self.stopReading()
+        os.close(self._reader)
 
-    def _run(self) -> None:
-        result: int | Exception
+    def _take_output(self, data: bytes) -> None:
+        self.output = (self.output + data.replace(b"\0", b""))[: self._max_output_bytes]
+
+    def _run(self) -> int:
         try:
-            result = run_command(
+            return run_command(
                 ["/bin/sh", "-c", self._command],
                 timeout_s=LONGEST_S,  # the caller keeps the time, because it knows when this process was paused
-                interrupted=self._interrupted,
+                interrupted=self.interrupted,
                 output_to=self._writer,
             ).returncode
-        except (OSError, ValueError, subprocess.TimeoutExpired) as error:
-            result = error
-        _RUNNING.discard(self)
-        self.result = result
-        # Closing the pipe would not wake the reader if the command has left a child in the background.
-        os.set_blocking(self._writer, False)
-        with self._lock, suppress(BlockingIOError):
-            if not self._interrupted.is_set():
-                os.write(self._writer, _END)
-        os.close(self._writer)
-        self.ended.set()
+        finally:
+            _RUNNING.discard(self)
+            os.close(self._writer)
+            self.ended.set()
 
 
 _RUNNING: Final[set[_Execution]] = set()
@@ -137,6 +129,6 @@ def _kill_all() -> None:
     """A command has a session of its own, so one that hangs would outlive this process."""
     running = list(_RUNNING)
     for execution in running:
-        execution.interrupt()
+        execution.interrupted.set()
     for execution in running:
         execution.ended.wait(_KILL_S)

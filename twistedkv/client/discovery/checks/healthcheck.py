@@ -1,4 +1,4 @@
-"""What to check, as a program or a user describes it."""
+"""The description of a health check, as a program or a user gives it."""
 
 from __future__ import annotations
 
@@ -6,18 +6,19 @@ import os
 from collections.abc import Callable, Mapping
 from dataclasses import KW_ONLY, dataclass, field
 from datetime import timedelta
-from typing import Final
+from typing import TYPE_CHECKING, cast
+
+from twisted.internet.defer import Deferred
 
 from twistedkv.client.discovery.checks.commandprobe import CommandProbe
-from twistedkv.client.discovery.checks.grpcprobe import GrpcProbe
-from twistedkv.client.discovery.checks.httpprobe import HttpProbe
-from twistedkv.client.discovery.checks.names import look_up
-from twistedkv.client.discovery.checks.steps import run_blocking
+from twistedkv.client.discovery.checks.outcomes import lookup_error
 from twistedkv.client.discovery.checks.targets import Target, is_url, parse_target
-from twistedkv.client.discovery.checks.tcpprobe import TcpProbe
+from twistedkv.client.discovery.hostcache import look_up_blocking
 from twistedkv.scheduling.durations import in_seconds
+from twistedkv.scheduling.reactor import Reactor
 
-_PROBES: Final = {"tcp": TcpProbe, "http": HttpProbe, "grpc": GrpcProbe}
+if TYPE_CHECKING:
+    from twistedkv.client.discovery.checks.tcpprobe import TcpProbe
 
 
 @dataclass(frozen=True, init=False)
@@ -97,21 +98,36 @@ class Check:
 
     def run(self) -> object:
         """Check once, and return False or raise an error if that fails. Blocks."""
+        from twistedkv.client.loopthread import LoopThread
+
         probe = new_probe(self)
-        if isinstance(probe, TcpProbe):
-            run_blocking(probe.steps(look_up(probe.target.host)), self.timeout_s)
-        elif isinstance(probe, CommandProbe):
+        if callable(probe):
+            return probe()
+        thread = LoopThread.current()
+        reactor = cast(Reactor, thread.reactor)
+        if isinstance(probe, CommandProbe):
             try:
-                run_blocking(probe.steps(), self.timeout_s)
+                thread.run(lambda: Deferred.fromCoroutine(probe.run(reactor, self.timeout_s)))
             finally:
                 probe.wait_until_killed()
-        else:
-            return probe()
+            return True
+        try:
+            addresses = look_up_blocking(probe.target.host)
+        except OSError as error:
+            raise lookup_error(probe.target.host, error) from error
+        thread.run(lambda: Deferred.fromCoroutine(probe.run(reactor, addresses, self.timeout_s)))
         return True
 
 
 def new_probe(check: Check) -> TcpProbe | CommandProbe | Callable[[], object]:
-    """A new probe for a check, or its function."""
-    if check._url is not None:
-        return _PROBES[check._url.kind](check._url)
-    return CommandProbe(check.target) if isinstance(check.target, str) else check.target
+    """Return a new probe for a check, or its function. The network probes are slow to import."""
+    if check._url is None:
+        return CommandProbe(check.target) if isinstance(check.target, str) else check.target
+    if check._url.kind == "http":
+        from twistedkv.client.discovery.checks.httpprobe import HttpProbe
+
+        return HttpProbe(check._url)
+    from twistedkv.client.discovery.checks.grpcprobe import GrpcProbe
+    from twistedkv.client.discovery.checks.tcpprobe import TcpProbe
+
+    return GrpcProbe(check._url) if check._url.kind == "grpc" else TcpProbe(check._url)

@@ -1,30 +1,30 @@
-"""The probe for HTTP.
+"""The health check of an HTTP server.
 
-The status decides. The parser is lenient, unlike that between members, because health endpoints are often a few lines
-of code that end lines with a bare line feed, or the body by closing the connection. It reads one response and passes on
-nothing, so an ambiguous length does no harm.
-
-Twisted's ``Agent`` is not used, because a check needs only one response and must stay cheap at 200 checks per second.
+It uses the protocol of Twisted's ``Agent`` directly, because it chooses the address and closes the connection itself.
 """
 
 from __future__ import annotations
 
 import re
-import socket
-from collections.abc import Sequence
+from collections.abc import Callable
 from dataclasses import replace
 from string import punctuation
-from typing import Final
+from typing import Any, Final
 from urllib.parse import quote, urljoin, urlsplit
 
-from twistedkv.client.discovery.checks.names import Address
-from twistedkv.client.discovery.checks.outcomes import CannotCheckError, FailedError, NoAnswerError
-from twistedkv.client.discovery.checks.steps import Steps
+from twisted.internet.defer import Deferred
+from twisted.internet.protocol import Protocol, connectionDone
+from twisted.python.failure import Failure
+from twisted.web.client import HTTP11ClientProtocol, Request  # type: ignore[attr-defined]
+from twisted.web.http_headers import Headers
+
+from twistedkv.client.discovery.checks.outcomes import FailedError, NoAnswerError
 from twistedkv.client.discovery.checks.targets import Target
-from twistedkv.client.discovery.checks.tcpprobe import MAX_ANSWER_BYTES, TcpProbe, receive, send
+from twistedkv.client.discovery.checks.tcpprobe import MAX_ANSWER_BYTES, TcpProbe, tls_error
 from twistedkv.client.discovery.checks.tlscontexts import Trust
+from twistedkv.client.discovery.hostcache import Addresses
 from twistedkv.client.transport.endpoints import LOOPBACK_HOSTS
-from twistedkv.protocols.http1.bodies import BODILESS, Body, ChunkedBody, InvalidDataError, SizedBody
+from twistedkv.scheduling.reactor import Reactor
 
 MAX_REDIRECTS: Final = 10  # as in Consul
 
@@ -33,88 +33,102 @@ _REDIRECTS: Final = (301, 302, 303, 307, 308)
 _DEFAULT_HEADERS: Final = {"user-agent": "twistedkv", "accept": "*/*", "accept-encoding": "identity"}
 _STATUS_LINE: Final = re.compile(rb"HTTP/1\.\d +([1-9]\d\d)(?![^ \r\n])[^\r\n]*")
 _HEAD_END: Final = re.compile(rb"\n\r?\n")
-_LENGTH: Final = re.compile(rb"\ncontent-length:[ \t]*(\d{1,18})")
-_LOCATION: Final = re.compile(rb"\nlocation:([^\r\n]*)", re.IGNORECASE)
-_CHUNKED: Final = re.compile(rb"\ntransfer-encoding:[ \t]*chunked")
+_USED_HEADERS: Final = [
+    re.compile(pattern, re.IGNORECASE)
+    for pattern in (rb"\nlocation:[^\r\n]*", rb"\ncontent-length:[ \t]*\d{1,18}", rb"\ntransfer-encoding:[ \t]*chunked")
+]
 _SWITCHING_PROTOCOLS: Final = 101  # the only 1xx after which no other response follows
 
 
-class Response:
-    """Parses a response as it arrives.
+class HttpExchange(HTTP11ClientProtocol):
+    """Sends one GET, and receives the beginning of its response.
+
+    Health endpoints are often a few lines of code that follow HTTP loosely, and Twisted refuses a response with one
+    invalid header. So it gets only the final status and the headers that a check uses.
 
     Attributes:
         status: 0 until the head of the final response is complete.
         location: where a redirect leads, in printable ASCII; otherwise empty.
-        is_done: there is nothing more to read, or enough was read.
+        done: fires when the response has ended, or enough was read. Fails with OSError if there is no status.
     """
 
-    def __init__(self) -> None:
+    transport: Any
+
+    def __init__(self, target: Target) -> None:
+        super().__init__()
+        self.target = target
         self.status = 0
         self.status_line = ""
         self.location = ""
-        self.body = b""
-        self.is_done = False
+        self.body = bytearray()
+        self.done: Deferred[None] = Deferred()
         self._head = b""
-        self._decoder: Body | None = None
         self._received_bytes = 0
 
-    def feed(self, data: bytes) -> None:
-        """Take the next data, which is empty at the end of the connection.
+    def connectionMade(self) -> None:
+        self.transport.setTcpNoDelay(True)  # or the request waits for the acknowledgement of the TLS handshake
+        self.request(_request(self.target)).addCallbacks(self._take_response, lambda _: self._end())
 
-        Raises:
-            FailedError: there will be no status.
-        """
+    def dataReceived(self, data: bytes) -> None:
         self._received_bytes += len(data)
-        self.is_done = not data or self._received_bytes > MAX_ANSWER_BYTES
-        if self._decoder is None:
-            data = self._feed_head(data)
-        if self._decoder is not None:
-            try:
-                self.body += self._decoder.feed(data)
-            except InvalidDataError:
-                self.is_done = True
-            self.is_done |= self._decoder.done
-        elif self._received_bytes > MAX_ANSWER_BYTES:
-            raise FailedError(f"the head of the response is longer than {MAX_ANSWER_BYTES} bytes")
-        elif self.is_done:
-            raise FailedError("the connection was closed without a response")
+        try:
+            data = data if self.status else self._filter_head(data)
+        except FailedError as error:
+            self._end(error)
+        if self.status == _SWITCHING_PROTOCOLS:
+            self._end()
+        if self.status and not self.done.called:
+            super().dataReceived(data)
+        if self._received_bytes > MAX_ANSWER_BYTES:
+            too_long = FailedError(f"the head of the response is longer than {MAX_ANSWER_BYTES} bytes")
+            self._end(None if self.status else too_long)
 
-    def _feed_head(self, data: bytes) -> bytes:
-        """Returns what follows the head."""
-        self._head += data
-        if not data and b"\n" in self._head:
-            self._head = self._head.rstrip(b"\r\n") + b"\n\n"  # the end of the connection also ends the head
-        while self._decoder is None:
-            self._head = self._head.lstrip(b"\r\n")
-            if not b"HTTP/1.".startswith(self._head[:7]):
-                raise FailedError("the answer is not HTTP/1; check the port, and whether it needs https:// or grpc://")
-            end = _HEAD_END.search(self._head)
-            if end is None:
+    def connectionLost(self, reason: Failure = connectionDone) -> None:
+        if not self.status and b"\n" in self._head:
+            self._head = self._head.rstrip(b"\r\n")
+            self.dataReceived(b"\n\n")  # the end of the connection also ends the head
+        if not self.status:
+            self._end(tls_error(reason) or FailedError("the connection was closed without a response"))
+        super().connectionLost(reason)
+
+    def _filter_head(self, data: bytes) -> bytes:
+        """Collect the head of the final response. Once it is complete, return the data for Twisted's parser."""
+        self._head = (self._head + data).lstrip(b"\r\n")
+        while b"HTTP/1.".startswith(self._head[:7]):
+            head, *rest = _HEAD_END.split(self._head, 1)
+            if not rest:
                 return b""
-            self._take_head(self._head[: end.start()])
-            self._head = self._head[end.end() :]
-        return self._head
+            line = _STATUS_LINE.match(head)
+            if line is None:
+                raise FailedError("the response has no valid status")
+            if int(line[1]) >= 200 or int(line[1]) == _SWITCHING_PROTOCOLS:
+                self.status, self.status_line = int(line[1]), line[0].decode(errors="replace").rstrip()
+                headers = b"".join(found[0] for pattern in _USED_HEADERS if (found := pattern.search(head)))
+                return b"HTTP/1.1 %b%b\n\n%b" % (line[1], headers, rest[0])
+            self._head = rest[0].lstrip(b"\r\n")
+        raise FailedError("the answer is not HTTP/1; check the port, and whether it needs https:// or grpc://")
 
-    def _take_head(self, head: bytes) -> None:
-        line = _STATUS_LINE.match(head)
-        if line is None:
-            raise FailedError("the response has no valid status")
-        status = int(line[1])
-        if status < 200 and status != _SWITCHING_PROTOCOLS:
-            return
-        self.status = status
-        self.status_line = line[0].decode(errors="replace").rstrip()
-        location = _LOCATION.search(head)
-        if location and status in _REDIRECTS:
-            self.location = quote(location[1].strip(), safe=punctuation)
-        head = head.lower()
-        if status < 200 or status in BODILESS:
-            self._decoder = SizedBody(0)
-        elif _CHUNKED.search(head):
-            self._decoder = ChunkedBody()
-        else:
-            length = _LENGTH.search(head)
-            self._decoder = SizedBody(int(length[1]) if length else MAX_ANSWER_BYTES)
+    def _take_response(self, response: Any) -> None:
+        if self.status in _REDIRECTS:
+            self.location = quote(response.headers.getRawHeaders(b"location", [b""])[0], safe=punctuation)
+        # More is read than is shown, because a server logs an error if it is left with unread data.
+        response.deliverBody(_BodyReader(self.body, self._end))
+
+    def _end(self, error: OSError | None = None) -> None:
+        if not self.done.called:
+            self.done.callback(None if error is None else Failure(error))
+
+
+class _BodyReader(Protocol):
+    def __init__(self, body: bytearray, on_end: Callable[[], None]) -> None:
+        self._body = body
+        self._on_end = on_end
+
+    def dataReceived(self, data: bytes) -> None:
+        self._body += data
+
+    def connectionLost(self, reason: Failure = connectionDone) -> None:
+        self._on_end()
 
 
 class HttpProbe(TcpProbe):
@@ -126,46 +140,48 @@ class HttpProbe(TcpProbe):
     def __init__(self, target: Target) -> None:
         super().__init__(target)
         self._redirected_trust: Trust | None = None
+        self._exchange: HttpExchange | None = None  # the latest one
 
-    def steps(self, addresses: Sequence[Address]) -> Steps[str]:
-        """Check once."""
+    async def run(self, reactor: Reactor, addresses: Addresses, timeout_s: float) -> str:
+        try:
+            return await super().run(reactor, addresses, timeout_s)
+        except NoAnswerError:
+            last = self._exchange
+            if last is None or not last.status or self._redirected(last.target, last.location):
+                raise
+            return self._output(last)
+
+    async def _check(self, reactor: Reactor, addresses: Addresses) -> str:
         target = self.target
         for _ in range(MAX_REDIRECTS + 1):
-            with (yield from self._open_redirected(target, addresses)) as connection:
-                yield from send(connection, _request(target))
-                response = Response()
-                while not response.status:
-                    response.feed((yield from receive(connection)))
-                following = self._redirected(target, response.location) if response.location else None
-                # More is read than is shown, because a server logs an error if it is left with unread data.
-                try:
-                    while not response.is_done:
-                        response.feed((yield from receive(connection)))
-                except OSError as error:
-                    if following is not None and isinstance(error, NoAnswerError):
-                        raise  # no time is left for the next request
+            exchange = self._exchange = HttpExchange(target)
+            try:
+                transport = await self._connect(reactor, addresses, target, exchange)
+            except OSError as error:
+                if target is self.target:
+                    raise
+                raise FailedError(f"after a redirect to port {target.port}: {error.strerror or error}") from error
+            try:
+                await exchange.done
+            finally:
+                transport.loseConnection()
+            following = self._redirected(target, exchange.location)
             if following is None:
-                return self._output(response)
+                return self._output(exchange)
             target = following
         raise FailedError(f"more than {MAX_REDIRECTS} redirects; the server may redirect in a loop")
 
-    def _open_redirected(self, target: Target, addresses: Sequence[Address]) -> Steps[socket.socket]:
-        try:
-            return (yield from self._open(target, addresses))
-        except OSError as error:
-            if target is self.target or isinstance(error, NoAnswerError | CannotCheckError):
-                raise
-            raise FailedError(f"after a redirect to port {target.port}: {error.strerror or error}") from error
-
-    def _output(self, response: Response) -> str:
+    def _output(self, response: HttpExchange) -> str:
         note = " (to another host, not followed)" if response.location else ""
-        output = self._excerpt.of(response.status_line + note, response.body)
+        output = self._excerpt.of(response.status_line + note, bytes(response.body))
         if not 200 <= response.status < 400:
             raise FailedError(output)
         return output
 
     def _redirected(self, asked: Target, location: str) -> Target | None:
-        """The next request, or None if it would be for another host. No error repeats the location."""
+        """The next request, or None if there is no redirect on the same host. No error repeats the location."""
+        if not location:
+            return None
         first, origin = self.target, f"{'https' if asked.trust else 'http'}://{asked.authority}"
         try:
             url = urlsplit(urljoin(f"{origin}{asked.path}?{asked.query}", location))
@@ -208,10 +224,9 @@ class HttpProbe(TcpProbe):
         return self._redirected_trust
 
 
-def _request(target: Target) -> bytes:
+def _request(target: Target) -> Request:
     given = {name.lower() for name in target.headers}
     defaults = {name.title(): value for name, value in _DEFAULT_HEADERS.items() if name not in given}
-    headers = {"Host": target.authority, **defaults, **target.headers, "Connection": "close"}
-    query = f"?{target.query}" if target.query else ""
-    lines = [f"GET {target.path or '/'}{query} HTTP/1.1", *(f"{name}: {value}" for name, value in headers.items())]
-    return "\r\n".join([*lines, "", ""]).encode()
+    headers = {"Host": target.authority, **defaults, **target.headers}
+    uri = (target.path or "/") + (f"?{target.query}" if target.query else "")
+    return Request(b"GET", uri.encode(), Headers({name: [value] for name, value in headers.items()}), None)

@@ -1,4 +1,4 @@
-"""The verdict of a check over time."""
+"""Runs a health check periodically, and keeps its verdict."""
 
 from __future__ import annotations
 

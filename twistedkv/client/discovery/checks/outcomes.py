@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import builtins
 import re
+import socket
 from collections.abc import Iterable
 from typing import Final
 
@@ -34,6 +35,11 @@ class NoAnswerError(TimeoutError, builtins.TimeoutError):
 
 class CannotCheckError(OSError):
     """This process lacks something that it needs for the check, so nothing is known about the target."""
+
+
+def lookup_error(host: str, error: BaseException) -> BaseException:
+    """Return the error with which a check fails if the lookup of its host has failed with ``error``."""
+    return FailedError(f"cannot resolve {host}: {error.strerror}") if isinstance(error, socket.gaierror) else error
 
 
 class Excerpt:

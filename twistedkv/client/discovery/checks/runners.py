@@ -6,8 +6,11 @@ import asyncio
 import errno
 import ssl
 from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
 from inspect import isawaitable, iscoroutinefunction
-from typing import Final, Protocol
+from ipaddress import ip_address
+from typing import TYPE_CHECKING, Final, Protocol
 from weakref import WeakValueDictionary
 
 from twisted.internet.defer import Deferred, DeferredSemaphore
@@ -15,13 +18,20 @@ from twisted.internet.defer import Deferred, DeferredSemaphore
 from twistedkv.client.awaitable import call_async
 from twistedkv.client.discovery.checks.commandprobe import CommandProbe
 from twistedkv.client.discovery.checks.healthcheck import Check, new_probe
-from twistedkv.client.discovery.checks.names import HostName
-from twistedkv.client.discovery.checks.outcomes import CannotCheckError, Excerpt, FailedError, NoAnswerError
-from twistedkv.client.discovery.checks.steps import run_on_reactor
-from twistedkv.client.discovery.checks.tcpprobe import TcpProbe
-from twistedkv.client.discovery.checks.threads import in_thread
+from twistedkv.client.discovery.checks.outcomes import (
+    CannotCheckError,
+    Excerpt,
+    FailedError,
+    NoAnswerError,
+    lookup_error,
+)
 from twistedkv.client.discovery.checks.timing import Batches, ConcurrencyLimiter, within
+from twistedkv.client.discovery.hostcache import Addresses, CachedHost, look_up_in_thread
+from twistedkv.client.discovery.threads import in_thread
 from twistedkv.scheduling.reactor import Reactor
+
+if TYPE_CHECKING:
+    from twistedkv.client.discovery.checks.tcpprobe import TcpProbe
 
 MAX_COMMANDS: Final = 8  # at a time, and as many again of those that are slow; see _NEW_COMMAND_S
 MAX_LOOKUPS: Final = 8
@@ -55,12 +65,12 @@ class Shared:
         self.batches = Batches(reactor)
         self.connections = ConcurrencyLimiter(reactor, MAX_NEW_CONNECTIONS, _NEW_S)
         self._lookups = DeferredSemaphore(MAX_LOOKUPS)
-        self._names: WeakValueDictionary[str, HostName] = WeakValueDictionary()
+        self._hosts: WeakValueDictionary[str, CachedHost] = WeakValueDictionary()
         self._lanes: WeakValueDictionary[object, _Lanes] = WeakValueDictionary()
 
     @staticmethod
     def of(reactor: Reactor) -> Shared:
-        """The one of this reactor."""
+        """Return the reactor's shared check state."""
         return _SHARED.get(id(reactor)) or _SHARED.setdefault(id(reactor), Shared(reactor))
 
     def runner(self, check: Check, in_task: bool) -> Runner:
@@ -69,56 +79,58 @@ class Shared:
         if isinstance(probe, CommandProbe):
             lanes = self._lanes.setdefault("commands", _Lanes(self.reactor, MAX_COMMANDS, _NEW_COMMAND_S))
             return _CommandRunner(self.reactor, probe, check.timeout_s, lanes)
-        if isinstance(probe, TcpProbe):
-            kind, host = probe.target.kind, probe.target.host
-            hold_s = _NEW_TCP_S if kind == "tcp" else _NEW_S
-            lanes = _Lanes(self.reactor, MAX_NEW_PER_SERVER, hold_s)
-            lanes = self._lanes.setdefault((kind, host, probe.target.port), lanes)
-            name = self._names.setdefault(host, HostName(self.reactor, host, self._lookups))
-            return _NetworkRunner(self, probe, check.timeout_s, lanes, name)
-        return _FunctionRunner(self.reactor, probe, check.timeout_s, in_task)
+        if callable(probe):
+            return _FunctionRunner(self.reactor, probe, check.timeout_s, in_task)
+        kind, name = probe.target.kind, probe.target.host
+        lanes = _Lanes(self.reactor, MAX_NEW_PER_SERVER, _NEW_TCP_S if kind == "tcp" else _NEW_S)
+        lanes = self._lanes.setdefault((kind, name, probe.target.port), lanes)
+        host = CachedHost(self.reactor, name, partial(look_up_in_thread, self.reactor), self._lookups)
+        return _NetworkRunner(self, probe, check.timeout_s, lanes, self._hosts.setdefault(name, host))
 
 
 _SHARED: Final[WeakValueDictionary[int, Shared]] = WeakValueDictionary()  # by the ID of the reactor, which it keeps
 
 
 class _Lanes:
-    """Checks that were slow the last time wait at a gate of their own, so that they do not delay the others."""
+    """Checks that were slow the last time have a limiter of their own, so that they do not delay the others."""
 
     def __init__(self, reactor: Reactor, places: int, hold_s: float) -> None:
         self._quick = ConcurrencyLimiter(reactor, places, hold_s)
         self._slow = ConcurrencyLimiter(reactor, places, hold_s)
 
-    def gate(self, last_s: float, timeout_s: float) -> ConcurrencyLimiter:
+    def limiter(self, last_s: float, timeout_s: float) -> ConcurrencyLimiter:
         return self._slow if last_s >= min(_SLOW_S, timeout_s / 2) else self._quick
 
 
 class _NetworkRunner:
-    def __init__(self, shared: Shared, probe: TcpProbe, timeout_s: float, lanes: _Lanes, name: HostName) -> None:
+    def __init__(self, shared: Shared, probe: TcpProbe, timeout_s: float, lanes: _Lanes, host: CachedHost) -> None:
         self._reactor = shared.reactor
         self._connections = shared.connections
         self._probe = probe
         self._timeout_s = timeout_s
         self._lanes = lanes
-        self._name = name
+        self._host = host
+        self._literal: Addresses = ()  # if the host is an IP address
+        with suppress(ValueError):
+            self._literal = [ip_address(host.name)]
         self._last_s = 0.0  # how long the last run took
 
     async def run(self) -> str:
         try:
             return await self._run()
         except OSError as error:
-            self._name.doubt()
+            self._host.expire()  # it may have moved
             _raise_if_own(error)
             raise
 
     async def _run(self) -> str:
-        addresses = await self._name.addresses(self._timeout_s)
-        server = self._lanes.gate(self._last_s, self._timeout_s)
+        addresses = self._literal or await resolve(self._reactor, self._host, self._timeout_s)
+        server = self._lanes.limiter(self._last_s, self._timeout_s)
         await self._connections.enter(self)
         await server.enter(self)
         started_s = self._reactor.seconds()
         try:
-            return await run_on_reactor(self._reactor, self._probe.steps(addresses), self._timeout_s)
+            return await self._probe.run(self._reactor, addresses, self._timeout_s)
         finally:
             self._last_s = self._reactor.seconds() - started_s
             self._connections.leave(self)
@@ -137,17 +149,17 @@ class _CommandRunner:
     async def run(self) -> str:
         if self._probe.is_running:
             raise NoAnswerError(self._timeout_s)
-        gate = self._lanes.gate(self._last_s, self._timeout_s)
-        await gate.enter(self)
+        limiter = self._lanes.limiter(self._last_s, self._timeout_s)
+        await limiter.enter(self)
         started_s = self._reactor.seconds()
         try:
-            return await run_on_reactor(self._reactor, self._probe.steps(), self._timeout_s)
+            return await self._probe.run(self._reactor, self._timeout_s)
         except OSError as error:
             _raise_if_own(error)
             raise
         finally:
             self._last_s = self._reactor.seconds() - started_s
-            gate.leave(self)
+            limiter.leave(self)
 
 
 class _FunctionRunner:
@@ -192,9 +204,26 @@ class _FunctionRunner:
         self._is_in_thread = True
         try:
             return in_thread(self._reactor, call)
-        except CannotCheckError:
+        except OSError as error:
             self._is_in_thread = False
-            raise
+            raise CannotCheckError(error.strerror) from error
+
+
+async def resolve(reactor: Reactor, host: CachedHost, timeout_s: float) -> Addresses:
+    """Return the addresses for a check; the last known ones if the resolver fails or hangs. Raises OSError if none."""
+    if host.error is not None:
+        host.expire()
+    if host.needs_refresh:
+        host.refresh()
+    if host.is_looking_up:
+        try:
+            await within(reactor, timeout_s / 4 if host.addresses else timeout_s, host.waiting.add())
+        except NoAnswerError as error:
+            if not host.addresses:
+                raise FailedError(f"cannot resolve {host.name}: {error}") from None
+    if host.error is not None and not host.addresses:
+        raise lookup_error(host.name, host.error)
+    return host.addresses
 
 
 def _raise_if_own(error: OSError) -> None:

@@ -1,4 +1,4 @@
-"""When checks start, and when their time is over."""
+"""Timeouts, shared timers and concurrency limits for health checks."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ class Deadline:
     """Calls ``expire`` after ``timeout_s`` in which this process was able to take an answer.
 
     The time is counted in parts. A part whose timer is late is repeated, because this process was suspended or busy:
-    the answer may be waiting to be read, or the request to be sent.
+    the answer may be waiting to be read, or the request to be sent. ``addTimeout`` would fail a healthy target then.
     """
 
     def __init__(self, clock: IReactorTime, timeout_s: float, expire: Callable[[], None]) -> None:
@@ -112,6 +112,8 @@ class Batches:
 
 class ConcurrencyLimiter:
     """Lets a number of checks run at a time, in the order of their arrival.
+
+    Unlike with ``DeferredSemaphore``, places expire, and thousands of checks that end at once do not nest their calls.
 
     Args:
         hold_s: after this time a check gives up its place even if it still runs, so that it cannot hold up the others.

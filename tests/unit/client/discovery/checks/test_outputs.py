@@ -10,9 +10,11 @@ from urllib.parse import quote, quote_plus
 
 from hypothesis import given
 from hypothesis import strategies as st
+from twisted.internet.testing import StringTransport
+from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
-from twistedkv.client.discovery.checks.httpprobe import Response
+from twistedkv.client.discovery.checks.httpprobe import HttpExchange
 from twistedkv.client.discovery.checks.outcomes import MAX_OUTPUT_BYTES, Excerpt, FailedError
 from twistedkv.client.discovery.checks.targets import parse_target
 
@@ -24,6 +26,7 @@ RESPONSES = {
     OK + CHUNKED + b"1\r\no\r\n1\r\nk\r\n0\r\n\r\n": (200, b"ok", True),
     OK + CHUNKED + b"not chunked\r\n": (200, b"", True),
     OK + b"Content-Length: 9\r\n\r\nshort": (200, b"short", False),
+    OK + b"no colon\r\nA b: c\r\nContent-Length: x\r\nTransfer-Encoding: identity\r\n\r\nok": (200, b"ok", False),
     OK: (200, b"", False),
     b"HTTP/1.0 503 Busy\r\nX-Content-Length: 1\r\n\r\nfull": (503, b"full", False),
     b"HTTP/1.1 200\n\nok\n": (200, b"ok\n", False),
@@ -34,12 +37,24 @@ RESPONSES = {
 PARTS = [OK, CHUNKED, b"HTTP/1.1 100 \r\n", b"\r\n", b"\n", b"\r", b"Content-Length: ", b"1", b"0", b"f", b"HTTP/1."]
 
 
+class TcpTransport(StringTransport):
+    def setTcpNoDelay(self, enabled: bool) -> None:
+        pass
+
+
 def parsed(*pieces: bytes) -> tuple[int, bytes, bool]:
-    response = Response()
+    exchange, results = HttpExchange(parse_target("http://a", {}, True)), list[Failure | None]()
+    exchange.done.addBoth(results.append)
+    exchange.makeConnection(TcpTransport(lenient=True))
     for piece in (*pieces, b""):
-        response.feed(piece)
-        if response.is_done:
-            return response.status, response.body, bool(piece)
+        if piece:
+            exchange.dataReceived(piece)
+        else:
+            exchange.connectionLost()
+        if results:
+            if results[0] is not None:
+                results[0].raiseException()
+            return exchange.status, bytes(exchange.body), bool(piece)
     raise AssertionError("it waits after the end of the connection")
 
 

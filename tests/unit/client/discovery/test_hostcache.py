@@ -3,32 +3,32 @@
 from __future__ import annotations
 
 import socket
+from ipaddress import ip_address
 from typing import Any, cast
 
 from twisted.internet.defer import Deferred, DeferredSemaphore
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from twistedkv.client.discovery.checks import names
-from twistedkv.client.discovery.checks.names import Address, HostName, UnknownHostError
 from twistedkv.client.discovery.checks.outcomes import FailedError
+from twistedkv.client.discovery.checks.runners import resolve
+from twistedkv.client.discovery.hostcache import Addresses, CachedHost
 
-OLD, NEW = [Address(socket.AF_INET, "10.0.0.1")], [Address(socket.AF_INET, "10.0.0.2")]
+OLD, NEW = [ip_address("10.0.0.1")], [ip_address("10.0.0.2")]
 
 
-class HostNameTests(SynchronousTestCase):
+class CachedHostTests(SynchronousTestCase):
     def setUp(self) -> None:
         self.clock = Clock()
-        self.lookups: list[Deferred[list[Address]]] = []
-        self.patch(names, "in_thread", self.in_thread)
-        self.name = HostName(cast(Any, self.clock), "web", DeferredSemaphore(1))
+        self.lookups: list[Deferred[Addresses]] = []
+        self.host = CachedHost(self.clock, "web", self.look_up, DeferredSemaphore(1))
 
-    def in_thread(self, *_: object) -> Deferred[list[Address]]:
+    def look_up(self, name: str) -> Deferred[Addresses]:
         self.lookups.append(Deferred())
         return self.lookups[-1]
 
     def ask(self, answer: Any = None) -> Deferred[Any]:
-        asked = Deferred.fromCoroutine(self.name.addresses(1))
+        asked = Deferred.fromCoroutine(resolve(cast(Any, self.clock), self.host, 1))
         if isinstance(answer, Exception):
             self.lookups[-1].errback(answer)
         elif answer:
@@ -41,20 +41,20 @@ class HostNameTests(SynchronousTestCase):
         self.assertEqual(len(self.lookups), 1)
         self.clock.advance(6)
         self.assertEqual(self.successResultOf(self.ask(NEW)), NEW)
-        self.name.doubt()
+        self.host.expire()
         self.assertEqual(self.successResultOf(self.ask(OLD)), OLD)
 
     def test_broken_resolver(self) -> None:
         """The known addresses are used while it fails or hangs, but not once it says that the name is gone."""
         self.ask(OLD)
         self.clock.advance(6)
-        self.assertEqual(self.successResultOf(self.ask(FailedError())), OLD)
+        self.assertEqual(self.successResultOf(self.ask(socket.gaierror(socket.EAI_AGAIN, "no server"))), OLD)
         for _ in range(3):
             asked = self.ask()
             self.clock.pump([1 / 32] * 16)
             self.assertEqual(self.successResultOf(asked), OLD)
         self.assertEqual(len(self.lookups), 3)
-        self.failureResultOf(self.ask(UnknownHostError()), UnknownHostError)
+        self.failureResultOf(self.ask(socket.gaierror(socket.EAI_NONAME, "unknown")), FailedError)
 
     def test_never_resolved(self) -> None:
         """The check fails within its time limit, and names the host."""

@@ -1,0 +1,35 @@
+"""Calls functions in daemon threads. A call that hangs in the reactor's pool would keep the program from ending."""
+
+from __future__ import annotations
+
+import errno
+from collections.abc import Callable
+from contextlib import suppress
+from threading import Thread
+from typing import Any, TypeVar
+
+from twisted.internet.defer import Deferred
+from twisted.internet.interfaces import IReactorFromThreads
+from twisted.python.failure import Failure
+
+T = TypeVar("T")
+
+
+def in_thread(reactor: IReactorFromThreads, function: Callable[[], T]) -> Deferred[T]:
+    """Call ``function`` in a new thread. Raises OSError with EAGAIN if the system allows no more threads."""
+    outcome: Deferred[T] = Deferred()  # ignores the result once it is cancelled
+
+    def run() -> None:
+        result: Any
+        try:
+            result = function()
+        except BaseException:
+            result = Failure()
+        with suppress(RuntimeError):  # the event loop was closed
+            reactor.callFromThread(outcome.callback, result)
+
+    try:
+        Thread(target=run, name="twistedkv-client", daemon=True).start()
+    except RuntimeError as error:
+        raise OSError(errno.EAGAIN, str(error)) from error
+    return outcome
