@@ -32,7 +32,7 @@ def look_up_blocking(name: str) -> Addresses:
         socket.socket().close()  # raises the true error if there are no descriptors; glibc then calls all names unknown
         raise
     # A link-local IPv6 address needs its scope, which follows the port and the flow.
-    return [ip_address(f"{ip!s}%{rest[-1]}" if any(rest[2:]) else ip) for *_, (ip, *rest) in found]
+    return [ip_address(f"{ip!s}%{rest[-1]!s}" if any(rest[2:]) else ip) for *_, (ip, *rest) in found]
 
 
 def look_up_in_thread(reactor: IReactorFromThreads, name: str) -> Deferred[Addresses]:
