@@ -13,9 +13,7 @@ from twisted.internet.defer import Deferred, DeferredList, DeferredSemaphore
 from twisted.internet.interfaces import IReactorTime
 
 from twistedkv.agent.messages import say
-from twistedkv.client.discovery.hostcache import Addresses, CachedHost
-from twistedkv.client.discovery.hostcache import LookUp as LookUp
-from twistedkv.client.discovery.hostcache import look_up_in_thread as look_up_in_thread
+from twistedkv.client.discovery.hostcache import Addresses, CachedHost, LookUp
 
 MAX_WAIT_S: Final = 2.0  # glibc gives up on a server after five seconds
 MAX_LOOK_UPS: Final = 16

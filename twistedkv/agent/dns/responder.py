@@ -17,9 +17,10 @@ from twisted.protocols.basic import Int16StringReceiver
 from twisted.protocols.policies import TimeoutMixin
 
 from twistedkv.agent.dns.answers import Name, Trail, Zone
-from twistedkv.agent.dns.hosts import Hosts, LookUp
+from twistedkv.agent.dns.hosts import Hosts
 from twistedkv.agent.dns.wire import HEADER, TTL_S, Answer, Query, encoded_name, response
 from twistedkv.client.discovery.catalog import Catalog
+from twistedkv.client.discovery.hostcache import LookUp
 
 MAX_PUBLIC_BYTES: Final = 1232  # fits into one packet on any IPv6 path
 MAX_UDP_BYTES: Final = 65_507  # the largest datagram in IPv4

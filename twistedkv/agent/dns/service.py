@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from functools import partial
 
-from twistedkv.agent.dns.hosts import look_up_in_thread
 from twistedkv.agent.dns.responder import Responder, TCPResponder, UDPResponder
 from twistedkv.agent.listening import ListeningService
 from twistedkv.client.discovery.catalog import Catalog
+from twistedkv.client.discovery.hostcache import look_up_in_thread
 from twistedkv.scheduling.reactor import Reactor
 
 
